@@ -1,4 +1,8 @@
-"""Finds the log entry up to which a shard has acknowledged writes, also where only a follower can be reached."""
+"""Waits until a member has every acknowledged write of its shard.
+
+The member decides that itself (`ReadBarrier` in `group/read_index.py`). Its status cannot tell: a leader may have been
+deposed, and its `commit` may include entries that are never committed.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from typing import Final
 
 from raftkv.client.admin import AdminClient
 from raftkv.client.blocking import BlockingConnection, until_silent
-from raftkv.client.status import MemberStatus, read_status
+from raftkv.client.status import read_status
 from raftkv.errors import CommandError, NotDone
 
 CATCH_UP_S: Final = 30.0
@@ -16,34 +20,29 @@ CATCH_UP_LOOK_S: Final = 0.02
 
 
 class Unconfirmed(NotDone):
-    """No leader has confirmed which writes are acknowledged. The text is the cause."""
+    """A member may lack acknowledged writes. The text is the cause."""
 
 
-class TooFarBehind(NotDone):
-    """A follower has a leader, but does not catch up with it."""
+def wait_until_current(admin: AdminClient, connection: BlockingConnection) -> int:
+    """Wait until the member has applied every write that was acknowledged before this call. Return its last applied
+    entry.
 
-
-def acknowledged_index(admin: AdminClient, connection: BlockingConnection, own: MemberStatus) -> int:
-    """Return an index at or above every write that was acknowledged before the status `own` was read.
-
-    `connection` leads to the same member. Raises Unconfirmed and TooFarBehind."""
-    began_s = admin.clock.now_s()
-    leader = admin.leaders_view(own)
-    if leader.is_leader:
-        return leader.commit
-    while own.leader is not None:
-        waited_s = admin.clock.now_s() - began_s
-        if waited_s > CATCH_UP_S:
-            raise TooFarBehind(f"the member at {admin.address} has not caught up with its leader in {CATCH_UP_S:g} s")
+    `connection` leads to the member of `admin`. Raises Unconfirmed."""
+    began_s, look = admin.clock.now_s(), until_silent(lambda: admin.connect(CATCH_UP_S))
+    while (waited_s := admin.clock.now_s() - began_s) <= CATCH_UP_S:
         try:
-            look = until_silent(lambda: admin.connect(CATCH_UP_S))
             staleness_ms = connection.call_patiently("RAFT.STALENESS", look=look)
         except CommandError as error:
+            if error.code != "NOPERM":
+                raise
             raise Unconfirmed(
-                f"the leader cannot be reached from here, and the user needs +raft.staleness to do without it ({error})"
+                f"the user needs +raft.staleness to learn whether the member at {admin.address} has all acknowledged"
+                " writes"
             ) from error
         own = read_status(connection.call("RAFT.STATUS"))
         if staleness_ms is not None and staleness_ms < 1000 * waited_s:
             return own.applied
+        if own.leader is None:
+            raise Unconfirmed(f"the member at {admin.address} has no leader, so it may lack acknowledged writes")
         admin.clock.sleep(CATCH_UP_LOOK_S)
-    raise Unconfirmed("no leader answers")
+    raise Unconfirmed(f"the member at {admin.address} has not caught up with its shard in {CATCH_UP_S:g} s")

@@ -1,6 +1,7 @@
 """Waits until the archive has all that a running cluster has committed.
 
 `restore --before FLUSHALL` takes the last FLUSHALL in the archive. Right after an accident, that may be an older one.
+The archive may also end before the moment of `--until`.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.archive.acknowledged import TooFarBehind, Unconfirmed, acknowledged_index
+from raftkv.archive.acknowledged import Unconfirmed, wait_until_current
 from raftkv.archive.moments import entry_name
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
@@ -27,8 +28,7 @@ def wait_for_present(archives: Sequence[Archive], admin: AdminClient, reporter: 
     try:
         own = admin.status(STATUS_S)
     except CommandError as error:
-        reporter.warn(f"The archive may lack the newest writes. This user cannot ask the cluster for them: {error}")
-        return
+        raise _not_waited(f"this user cannot ask the cluster for its newest writes ({error})") from error
     listed = {group.cluster_id: group for group in own.groups.values()}
     wanted: list[tuple[Archive, tuple[AdminClient, MemberStatus]]] = []
     for archive in archives:
@@ -38,25 +38,25 @@ def wait_for_present(archives: Sequence[Archive], admin: AdminClient, reporter: 
             try:
                 wanted.append((archive, admin.answering_member(listed[archive.cluster_id])))
             except NotDone as error:
-                raise NotDone(f"{error}. Nothing was changed. To take what the archive has, add --no-wait") from None
+                raise _not_waited(str(error)) from None
     # All groups are asked first. Otherwise each would have newer entries by its turn, and the waits would add up.
-    commits = [(archive, _commit(archive, *member)) for archive, member in wanted if _is_of(archive, member[1])]
+    commits = [(archive, _last_acknowledged(member[0])) for archive, member in wanted if _is_of(archive, member[1])]
     patient_until = admin.clock.now_s() + WAIT_S
     for archive, commit in commits:
         _wait(archive, commit, patient_until, admin.clock, reporter)
+        archive.has_present = True
 
 
-def _commit(archive: Archive, member: AdminClient, status: MemberStatus) -> int:
-    """Return the entry to wait for, and note in `archive` whether a leader has confirmed it."""
+def _last_acknowledged(member: AdminClient) -> int:
     try:
         with member.connect(STATUS_S) as connection:
-            index = acknowledged_index(member, connection, status)
-    except Unconfirmed:
-        return status.commit
-    except TooFarBehind as error:
-        raise NotDone(f"{error}, so nothing was changed. Ask another member") from error
-    archive.has_present = True
-    return max(status.commit, index)
+            return wait_until_current(member, connection)
+    except Unconfirmed as error:
+        raise _not_waited(str(error)) from error
+
+
+def _not_waited(reason: str) -> NotDone:
+    return NotDone(f"{reason}. Nothing was changed. To take what the archive has, add --no-wait")
 
 
 def _is_of(archive: Archive, status: MemberStatus) -> bool:
@@ -71,8 +71,8 @@ def _wait(archive: Archive, commit: int, patient_until: float, clock: ToolClock,
             if clock.now_s() >= patient_until:
                 raise NotDone(
                     f"the cluster is at entry {entry}, but after {WAIT_S} s the archive still ends at entry"
-                    f" {entry_name(archive.group, archive.newest.last)}. The command that you mean may be missing, so"
-                    " nothing was changed. `raftkv status` tells why the archive is behind. To search what it has, add"
+                    f" {entry_name(archive.group, archive.newest.last)}. The moment that you mean may be missing, so"
+                    " nothing was changed. `raftkv status` tells why the archive is behind. To take what it has, add"
                     " --no-wait"
                 )
             clock.sleep(LOOK_S)

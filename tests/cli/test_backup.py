@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
+from raftkv.archive import acknowledged
 from raftkv.archive import backup as backup_module
 from raftkv.cli.commands import app
 from raftkv.client import blocking
@@ -19,6 +20,7 @@ from tests.support.tool_clock import use_virtual_clock
 from tests.support.waiting import TIMEOUT_S
 
 LEADS = status(1, leader=1, commit=7, applied=7)
+CURRENT = {"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.STALENESS": 1}
 
 
 @pytest.fixture
@@ -60,7 +62,7 @@ def run(*arguments: object) -> Result:
 
 def test_a_backup_is_the_snapshot_byte_for_byte(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "b.raftkv"
-    with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.SNAPSHOT": holding(content)}) as address:
+    with member({**CURRENT, "RAFT.SNAPSHOT": holding(content)}) as address:
         result = run("backup", address, file)
     assert result.exit_code == 0
     assert file.read_bytes() == content
@@ -80,7 +82,7 @@ def test_a_backup_is_the_snapshot_byte_for_byte(tmp_path: Path, content: bytes) 
 def test_a_file_that_is_there_is_kept_unless_forced(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "b.raftkv"
     file.write_text("dear")
-    with member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.SNAPSHOT": holding(content)}) as address:
+    with member({**CURRENT, "RAFT.SNAPSHOT": holding(content)}) as address:
         with pytest.raises(InvalidRequest, match="exists already"):
             run("backup", address, file)
         assert file.read_text() == "dear"
@@ -88,36 +90,37 @@ def test_a_file_that_is_there_is_kept_unless_forced(tmp_path: Path, content: byt
     assert file.read_bytes() == content
 
 
-def test_a_follower_is_waited_for_until_it_has_what_was_committed(tmp_path: Path, content: bytes) -> None:
-    with member({"HELLO": HELLO, "RAFT.STATUS": LEADS}) as leader:
-        states = [status(2, leader=1, leader_address=leader, applied=applied) for applied in (5, 6, 7)]
-        seen: list[list[str]] = []
-        follower = {"HELLO": HELLO, "RAFT.STATUS": in_turn(*states), "RAFT.SNAPSHOT": holding(content)}
-        with member(follower, seen) as address:
-            assert run("backup", address, tmp_path / "b").exit_code == 0
-    names = [command[0] for command in seen if command[0] != "HELLO"]
-    assert names[:4] == ["RAFT.STATUS", "RAFT.STATUS", "RAFT.STATUS", "RAFT.SNAPSHOT"]
+def test_a_member_is_waited_for_until_it_has_the_writes_from_before_the_backup(tmp_path: Path, content: bytes) -> None:
+    seen: list[list[str]] = []
+    lagging = {**CURRENT, "RAFT.STALENESS": in_turn(None, 900, 900, 1), "RAFT.SNAPSHOT": holding(content)}
+    with member(lagging, seen) as address:
+        assert run("backup", address, tmp_path / "b").exit_code == 0
+    names = [command[0] for command in seen if command[0] not in ("HELLO", "RAFT.STATUS")]
+    assert names[:5] == [*["RAFT.STALENESS"] * 4, "RAFT.SNAPSHOT"]
 
 
-def test_one_that_stays_behind_is_not_backed_up(
-    tmp_path: Path, content: bytes, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(backup_module, "CATCH_UP_S", 0)
-    with member({"HELLO": HELLO, "RAFT.STATUS": LEADS}) as leader:
-        behind = status(2, leader=1, leader_address=leader, applied=5)
-        with (
-            member({"HELLO": HELLO, "RAFT.STATUS": behind}) as address,
-            pytest.raises(NotDone, match="applied entry 5 of 7"),
-        ):
-            run("backup", address, tmp_path / "b")
+UNCONFIRMED = {
+    "has no leader": {"RAFT.STATUS": status(2, leader=None, applied=7), "RAFT.STALENESS": None},
+    "has not caught up": {"RAFT.STALENESS": 60_000},  # also a deposed leader that has not heard of it
+    r"needs \+raft.staleness": {"RAFT.STALENESS": Exception("NOPERM this user has no permissions")},
+}
 
 
-def test_without_a_leader_it_is_said_that_something_may_be_missing(tmp_path: Path, content: bytes) -> None:
-    lost = status(2, leader=None, applied=7)
-    with member({"HELLO": HELLO, "RAFT.STATUS": lost, "RAFT.SNAPSHOT": holding(content)}) as address:
-        result = run("backup", address, tmp_path / "b")
-    assert result.exit_code == 0
-    assert "may lack the newest writes" in result.stderr
+@pytest.mark.slow
+@pytest.mark.parametrize("why", UNCONFIRMED)
+def test_a_member_that_may_lack_writes_gives_only_a_partial_backup(tmp_path, content, monkeypatch, why) -> None:
+    monkeypatch.setattr(acknowledged, "CATCH_UP_S", 0.1)
+    file = tmp_path / "b"
+    file.write_text("dear")
+    with member({**CURRENT, "RAFT.SNAPSHOT": holding(content), **UNCONFIRMED[why]}) as address:
+        with pytest.raises(NotDone, match=f"{why}.*No backup was made.*--partial"):
+            run("backup", address, file, "--force")
+        assert file.read_text() == "dear"
+        assert run("backup", address, file, "--force", "--partial").exit_code == 0
+    verified = run("backup", "--verify", file)
+    assert "partial backup is sound" in verified.output
+    assert "the newest writes may be missing" in verified.stderr
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["b", "member"]
 
 
 def flipped(content: bytes, place: int) -> bytes:
@@ -129,7 +132,7 @@ def flipped(content: bytes, place: int) -> bytes:
 def test_what_came_damaged_is_not_kept(tmp_path: Path, content: bytes) -> None:
     snapshot = holding(flipped(content, 3000))
     with (
-        member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.SNAPSHOT": snapshot}) as address,
+        member({**CURRENT, "RAFT.SNAPSHOT": snapshot}) as address,
         pytest.raises(NotDone, match=r"damaged on its way, so no backup was made.*checksum"),
     ):
         run("backup", address, tmp_path / "b")
@@ -149,7 +152,7 @@ def test_a_copy_that_cannot_be_completed_leaves_nothing(tmp_path: Path, content:
         "failed": lambda _command: Exception("ERR the snapshot failed: no space"),
     }
     with (
-        member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.SNAPSHOT": ends[why]}) as address,
+        member({**CURRENT, "RAFT.SNAPSHOT": ends[why]}) as address,
         pytest.raises(NotDone) as caught,
     ):
         run("backup", address, tmp_path / "b")
@@ -159,7 +162,7 @@ def test_a_copy_that_cannot_be_completed_leaves_nothing(tmp_path: Path, content:
 
 def test_a_place_that_cannot_be_written_to(tmp_path: Path, content: bytes) -> None:
     with (
-        member({"HELLO": HELLO, "RAFT.STATUS": LEADS, "RAFT.SNAPSHOT": holding(content)}) as address,
+        member({**CURRENT, "RAFT.SNAPSHOT": holding(content)}) as address,
         pytest.raises(NotDone, match=r"nowhere/b\.part: No such file or directory. No backup was made"),
     ):
         run("backup", address, tmp_path / "nowhere" / "b")

@@ -469,6 +469,7 @@ def test_info_describes_the_current_and_the_last_snapshot(three: Cluster) -> Non
     three.advance(10)
     assert fields()[b"rdb_bgsave_in_progress"] == b"1"
     taker.fail(OSError("no space"))
+    three.advance(10)
     assert fields()[b"rdb_bgsave_in_progress"] == b"0"
     assert fields()[b"rdb_last_bgsave_status"] == b"err"
 

@@ -140,5 +140,4 @@ def test_a_dump_of_the_leader_has_the_write():
         cluster.release()
         while not snapshot.poll():
             cluster.advance(10)
-        assert not snapshot.stale_reason
         assert cluster.replicas[1].snapshots.newest_index == cluster.replicas[2].applied

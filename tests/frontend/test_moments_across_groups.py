@@ -9,16 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.archive import backup
 from raftkv.archive.merging import snapshot_at
 from raftkv.archive.take_back import Wanted
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.history import show_history
 from raftkv.cli.past import state_at
-from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import Source
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.errors import InvalidRequest, NotDone
+from raftkv.errors import InvalidRequest
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupMembers
 from raftkv.sharding.transactions.entries import Commit, DecideRound, TransactionTable
@@ -162,11 +160,6 @@ def test_a_decider_that_was_removed_is_not_asked(three, gate, client, tmp_path):
     snapshot = snapshot_at(Files(), Recording(three, tmp_path, MEMBERS).archives[2].backups[0].path)
     assert snapshot.deciders(snapshot.table.groups) == {3: "id3"}
     assert snapshot.deciders({3: GroupMembers("id3", {})}) == {}
-
-
-def test_a_backup_takes_no_spread_database_from_a_group_without_a_leader(recording):
-    with pytest.raises(NotDone, match="half of a transaction"):
-        backup._check_other_moment(2, snapshot_at(Files(), recording.archives[5].backups[0].path), TERMINAL)
 
 
 @pytest.mark.parametrize("short", [pytest.param(2, marks=DEEP), pytest.param(5, marks=DEEP), 7])

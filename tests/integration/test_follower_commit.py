@@ -18,8 +18,10 @@ from tests.support.forked import run_raftkv
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-def status_calls(client) -> int:
-    return int(re.search(rb"cmdstat_raft.status:calls=(\d+)", client("INFO", "commandstats"))[1])
+def waiting_calls(client) -> int:
+    """A backup of 0.16.0 waits with RAFT.STATUS."""
+    calls = re.findall(rb"cmdstat_raft.(status|staleness):calls=(\d+)", client("INFO", "commandstats"))
+    return sum(int(count) * (10 if name == b"staleness" else 1) for name, count in calls)
 
 
 @pytest.mark.parametrize("release", [None, "0.15.0"])
@@ -45,9 +47,9 @@ def test_a_backup_at_the_leader_waits_for_the_acknowledged_write(tmp_path, relea
             held_from[0] = observer.status()["last"] + 1
             assert writer("SET", "k", "new") == b"OK"
             assert observer("DIRTYGET", "k") == b"old"
-            before = status_calls(observer)
+            before = waiting_calls(observer)
             backup = threads.submit(run_raftkv, "backup", f":{leader.port}", file, checkout=checkout)
-            wait_until("the backup waits or ends", lambda: backup.done() or status_calls(observer) > before + 10)
+            wait_until("the backup waits or ends", lambda: backup.done() or waiting_calls(observer) > before + 10)
             passes.set()
         code, output = backup.result()
     assert code == 0, output

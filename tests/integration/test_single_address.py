@@ -314,11 +314,12 @@ def test_a_backup_at_a_follower_has_all_acknowledged_writes_or_says_why_not(tmp_
         assert len(values_in(tmp_path / "copy")) == 30
 
         call(leader, "ACL", "SETUSER", "backup", "-raft.staleness")
-        assert re.search(r"needs \+raft.staleness.*may lack the newest writes", through(follower, backup))
+        assert re.search(r"needs \+raft.staleness.*No backup was made", through(follower, backup, code=2))
         call(leader, "ACL", "SETUSER", "backup", "+raft.staleness")
         leader.pause()
         other.pause()
-        assert "Warning: no leader answers" in through(follower, backup)
+        assert "has no leader" in through(follower, backup, code=2)
+        assert len(values_in(tmp_path / "copy")) == 30
 
 
 @pytest.mark.long

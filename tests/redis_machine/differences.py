@@ -191,8 +191,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "SAVE, BGSAVE, LASTSAVE",
-        "only `raftkv-server` with one shard writes an RDB file. Other members take a snapshot, and LASTSAVE is the "
-        "time of its last entry, so it does not change without a write. Use `raftkv backup` or `raftkv export`",
+        "only `raftkv-server` with one shard writes an RDB file. Other members take a snapshot. A save needs a "
+        "quorum, because it has every acknowledged write. For a backup, use `raftkv backup` or `raftkv export`",
         "snapshots have their own format, and serve to shorten the log",
     ),
     KeyDifference(

@@ -20,4 +20,3 @@ def test_a_follower_first_applies_every_acknowledged_write(make_cluster):
         assert follower.applied < acknowledged
     assert any(poll() for _ in range(10))
     assert follower.snapshots.newest_index >= acknowledged
-    assert not snapshot.stale_reason

@@ -295,6 +295,24 @@ async def test_a_backup_is_fetched_once(tmp_path: Path) -> None:
         assert examine(str(path), lambda _: None).meta.index == taken["index"]
 
 
+@pytest.mark.long
+async def test_a_member_without_a_quorum_gives_no_backup(tmp_path: Path) -> None:
+    first, second = free_ports(2)
+    async with member(tmp_path / "1", peer_port=first, raft_no_leader_wait_ms=200) as (server, ask):
+        token = await log_in(ask)
+
+        async def both_vote() -> bool:
+            members = (await ask("/api/state", **token)).json["members"]
+            return [each.get("status", {}).get("voters") for each in members] == [[1, 2], [1, 2]]
+
+        settings = {"peer.port": second, "cluster.join": f"127.0.0.1:{server.port}"}
+        async with raftkv.open_server(data=tmp_path / "2", id=2, settings=settings):
+            await let_run_until("both members vote", both_vote)
+            assert (await ask("/api/backup", "POST", {}, **token)).status == 200
+        refused = await ask("/api/backup", "POST", {}, **token)
+        assert (refused.status, "no quorum has confirmed" in refused.json["error"]) == (409, True)
+
+
 async def test_errors_of_the_cluster_reach_the_page(tmp_path: Path) -> None:
     async with member(tmp_path) as (_, ask):
         token = await log_in(ask)

@@ -22,11 +22,11 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.command import Command, Kind
-from raftkv.commands.failures import TOO_STALE, Failure
+from raftkv.commands.failures import TOO_STALE
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error
 from raftkv.frontend.part import FrontendPart, PartClient
-from raftkv.group.read_index import read_index_request
+from raftkv.group.read_index import ReadBarrier
 from raftkv.runtime.member import Member
 
 WANTED_MS: Final = 10_000
@@ -41,23 +41,22 @@ class Staleness(FrontendPart[PartClient]):
         super().__init__(member)
         self._wanted_until_ms = 0
         self._asked_ms = 0
-        self._is_asking = False
-        self._index: int | None = None
-        """The answer to the newest question, until it is applied."""
+        self._barrier: ReadBarrier | None = None
+        """The newest question, until its answer is applied or it has failed."""
 
         self._fresh_ms: int | None = None
 
     @property
     def fresh_ms(self) -> int | None:
         """All writes that were acknowledged before this time are applied here. None: no such time is known."""
-        self._is_applied()
+        self._settle()
         return self._fresh_ms
 
-    def _is_applied(self) -> bool:
-        """Whether the last answer is applied, if there was one."""
-        if self._index is not None and self.member.replica.applied >= self._index:
-            self._fresh_ms, self._index = self._asked_ms, None
-        return self._index is None
+    def _settle(self) -> None:
+        if self._barrier is not None and self._barrier.is_passed:
+            self._fresh_ms, self._barrier = self._asked_ms, None
+        elif self._barrier is not None and self._barrier.has_failed:
+            self._barrier = None
 
     @property
     def ms(self) -> int | None:
@@ -93,17 +92,10 @@ class Staleness(FrontendPart[PartClient]):
 
     def ask(self, now_ms: int) -> None:
         """Ask once, unless the last question is not answered and applied yet."""
-        if not self._is_asking and self._is_applied():
-            self._asked_ms = now_ms
-            self._is_asking = True
-            self.member.replica.router.submit(read_index_request(self._on_index, self._on_failure, readonly=True))
-
-    def _on_index(self, index: int | None) -> None:
-        self._is_asking = False
-        self._index = self.member.replica.applied if index is None else index
-
-    def _on_failure(self, _error: Failure) -> None:
-        self._is_asking = False
+        self._settle()
+        if self._barrier is None:
+            replica, self._asked_ms = self.member.replica, now_ms
+            self._barrier = ReadBarrier(replica.router.submit, lambda: replica.applied)
 
 
 def max_lag_ms(spec: Command, argv: list[bytes]) -> int | None:
