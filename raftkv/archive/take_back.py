@@ -24,6 +24,7 @@ from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in
 from raftkv.migration.exporting import export
 from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
 from raftkv.redis.change_stream import stream_keys
+from raftkv.redis.engine.catalog import EMPTY_CATALOG
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.script_store import ScriptStore
@@ -86,6 +87,8 @@ def select_keys(
     reporter.note(f"keys that match at {reached(replay)}: {count:,}")
     if any(db.values and db.catalog.entries for db in keyspace.databases):
         reporter.warn("index definitions are not restored: if a flush has dropped them, create the indexes again")
+    for db in keyspace.databases:
+        db.catalog = EMPTY_CATALOG
     return keyspace
 
 

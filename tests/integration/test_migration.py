@@ -103,7 +103,7 @@ def test_append_only_files(tmp_path: Path) -> None:
     alone.write_bytes((folder / "appendonly.aof.1.base.rdb").read_bytes())
     with Cluster(tmp_path, 1) as cluster:
         at = f":{cluster.wait_leader().port}"
-        assert "Newer changes are in the .incr.aof file" in finish(begin("import", alone, "--at", at))
+        assert ".incr.aof" in finish(begin("import", alone, "--at", at), 1)
         assert f"The cluster has {len(expected)} keys" in finish(begin("import", folder, "--at", at))
         with cluster.wait_leader().client() as client:
             assert_equal(expected, content(client))

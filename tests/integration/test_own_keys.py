@@ -186,7 +186,7 @@ def test_replace_says_how_many_keys_it_deletes(running, client, tmp_path):
 
 def test_a_line_break_in_a_name_is_shown(running, client, tmp_path):
     client("SET", "a\nb", 1)
-    assert r"'a\nb'" in raftkv("import", store(tmp_path, rdb(10, key(b"a\nb", WORD))), "--at", running.at)
+    assert r"'a\nb'" in raftkv("import", store(tmp_path, rdb(10, key(b"a\nb", WORD))), "--at", running.at, code=1)
 
 
 def test_one_key_and_one_field(running, client, tmp_path):

@@ -11,7 +11,7 @@ from raftkv.migration import bulk
 from raftkv.migration.carrier import STATE_KEY, UNANSWERED, SpansShards
 from raftkv.migration.importing import import_rdb_files
 from raftkv.migration.layout import Layout
-from raftkv.migration.loading import EXISTS
+from raftkv.migration.loading import EXISTS, KEPT
 from raftkv.migration.rdb_file import RdbFile, Run
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster
@@ -145,7 +145,8 @@ def check_import_into(member, path):
             client("SET", name, "old")
         report = trio.run(import_rdb_files, [file], f":{member.port}", "", False, progress)
         assert report.loaded == {"string": 4 * COUNT - 2, "set": 2 * COUNT - 1}
-        assert list(report.samples.values()) == [EXISTING, [b"damaged"]]
+        assert report.samples.pop(KEPT) == EXISTING
+        assert list(report.samples.values()) == [[b"damaged"]]
         assert client("MGET", *EXISTING) == [b"old"] * len(EXISTING)
         assert (client("DBSIZE"), client("SMEMBERS", "set 1")) == (len(NAMES), [b"'0\x001"])
         assert client("TTL", "dated 1") > 0

@@ -75,7 +75,7 @@ def test_a_filter_is_not_dropped_silently():
 
 @pytest.mark.long
 @pytest.mark.processes
-def test_indexes_are_copied_from_a_server_but_not_exported(tmp_path):
+def test_indexes_are_copied_from_a_server_and_exported_only_for_raftkv(tmp_path):
     async def copy():
         async with background_tasks() as nursery:
             carrier = Carrier(target.addresses, "", nursery)
@@ -98,4 +98,4 @@ def test_indexes_are_copied_from_a_server_but_not_exported(tmp_path):
             assert definition(target, name) == definition(source, name)
         code, output = run_raftkv("export", tmp_path / "exported.rdb", "--at", target.addresses[0])
         assert code == 0
-        assert "index definitions are left out" in output
+        assert "only raftkv-server loads the index definitions" in output

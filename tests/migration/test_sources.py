@@ -38,6 +38,13 @@ def chain(length: int) -> Iterator[list[int]]:
         yield ports
 
 
+@pytest.mark.long
+async def test_a_server_with_another_history_tells_no_offset() -> None:
+    with chain(1) as [port]:
+        assert await newest_offset(address(port)) == 0
+        assert await newest_offset(address(port), "a" * 40) is None
+
+
 async def same_offset(*ports: int) -> int:
     """Wait until these servers have the same commands, and return their offset. It is 0 before they are connected."""
 

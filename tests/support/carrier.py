@@ -23,7 +23,7 @@ class MachineCarrier:
         self.client = MachineClient()
         self.steps: list[ImportCommand] = []
         self.stream, self.layout = b"", Layout()
-        self.direct = None
+        self.direct = self.private = None
         self.settings = {b"script-steps-max": b"0"}
 
     async def carry(self, steps: Sequence[ImportCommand]) -> list[Any]:

@@ -1,4 +1,7 @@
-"""How `raftkv import` turns a large value into many commands, each with a part of it."""
+"""How `raftkv import` turns a large value into many commands, each with a part of it.
+
+Clients can see the key between two commands. It may then lack parts, but must have nothing that the whole value lacks.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,11 @@ from typing import NamedTuple
 from raftkv.redis.rdb.fields import FieldReader
 
 Arguments = list[bytes]
+
+
+class Unfinished(Arguments):
+    """A command whose result clients must not see. It shares a transaction with the next command."""
+
 
 DeadlineOf = Callable[[int], int | None]
 """Changes the date at which a key or a field expires. None: it has expired, and is left out."""

@@ -8,7 +8,7 @@ from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget
 from raftkv.redis.rdb.fields import FieldWriter
 from raftkv.redis.rdb.forms import RdbCodec, RdbForm
-from raftkv.redis.rdb.importing import Arguments, LargeValue
+from raftkv.redis.rdb.importing import Arguments, LargeValue, Unfinished
 from raftkv.redis.rdb.walk import skip_string
 from raftkv.redis.types.string.codec import ZERO_PIECE
 from raftkv.redis.types.string.rope import String
@@ -41,4 +41,4 @@ class _Encoder(ChunkEncoder):
 def _import_commands(value: LargeValue) -> Iterator[Arguments]:
     text = value.reader().string()
     for at in range(0, len(text), value.part_bytes):
-        yield [b"APPEND", value.name, text[at : at + value.part_bytes]]
+        yield Unfinished([b"APPEND", value.name, text[at : at + value.part_bytes]])

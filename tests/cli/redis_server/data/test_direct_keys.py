@@ -64,12 +64,11 @@ def test_the_thresholds_of_the_flags_decide_the_encodings(volume, upgrade):
     assert server("OBJECT", "ENCODING", 0) == b"hashtable"
 
 
-def test_a_file_with_search_indexes_gives_its_keys_and_a_warning(volume):
+def test_a_file_with_search_indexes_is_refused(volume):
     letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     module_id = sum(letters.index(letter) << 58 - 6 * at for at, letter in enumerate("ft_index0"))
     indexes = b"\xf7\x81" + module_id.to_bytes(8) + b"\2\1" + b"\2\1" + b"\0"
     word = payload(0, string(b"word"))
     (volume / "dump.rdb").write_bytes(rdb(12, indexes, key(b"hash", HASH), key(b"a", word), key(b"b", word), indexes))
-    server = volume.server().ready()
-    assert server("DBSIZE") == 3
-    assert "FT.CREATE" in server.events("import_warning")[0]["reason"]
+    assert "definitions of search indexes" in volume.server().refusal()
+    assert volume.names() == ["dump.rdb"]

@@ -1,6 +1,7 @@
 """The memory limit of the first import, compared with the member that finally serves."""
 
 from contextlib import closing
+from itertools import count
 from random import Random
 
 import pytest
@@ -57,11 +58,8 @@ def test_the_limit_from_both_sides(volume, tmp_path, shape, policy, env):
     with closing(Volume(tmp_path / "too small")) as other:
         (other / "dump.rdb").write_bytes(dump)
         server = start(other, policy, needed_bytes - MIB, env)
-        if policy.startswith("allkeys"):
-            assert server.ready().events("import_exceeds_maxmemory")
-        else:
-            assert "but its limit is" in server.refusal()
-            assert other.names() == ["dump.rdb"]
+        assert "but its limit is" in server.refusal()
+        assert other.names() == ["dump.rdb"]
 
     with closing(Volume(tmp_path / "enough")) as other:
         (other / "dump.rdb").write_bytes(dump)
@@ -69,6 +67,45 @@ def test_the_limit_from_both_sides(volume, tmp_path, shape, policy, env):
         assert memory_of(server)[0] < needed_bytes + 20 * MIB
         assert server("DBSIZE") == keys + 1
         assert not server.events("import_exceeds_maxmemory")
+
+
+LIST = "for n = 1, 5000 do redis.call('RPUSH', KEYS[1], 'e' .. n) end"
+CACHE = "--maxmemory", "24mb", "--maxmemory-policy", "allkeys-lru"
+
+
+@pytest.mark.long
+@pytest.mark.processes
+@pytest.mark.redis
+def test_a_cache_that_fitted_in_redis_loses_no_key(volume):
+    redis = volume.redis(*CACHE).ready()
+    for number in range(400):
+        redis("EVAL", LIST, 1, number)
+    assert redis("DBSIZE") == 400
+    redis.stop()
+    refused = volume.server(*CACHE)
+    assert "To keep all keys, start with --maxmemory" in refused.refusal()
+    refused.follow_remedy()
+    assert volume.server(*CACHE).ready()("DBSIZE") == 0
+
+
+@pytest.mark.long
+@pytest.mark.processes
+@pytest.mark.redis
+@pytest.mark.parametrize(
+    "flags",
+    [(), pytest.param(("--appendonly", "yes", "--appendfsync", "no", "--save", ""), marks=pytest.mark.deep)],
+    ids=["dump", "append-only"],
+)
+def test_a_cache_that_was_full_in_redis_starts(volume, flags):
+    redis = volume.redis(*CACHE, *flags).ready()
+    for number in count():
+        redis("RPUSH", number, *(f"e{each}" for each in range(5000)))
+        if redis("DBSIZE") < number - 5:
+            break
+    redis.stop()
+    server = volume.server(*CACHE, *flags).ready()
+    assert server.events("import_exceeds_maxmemory")
+    assert server("DBSIZE") > 0
 
 
 @pytest.mark.parametrize("keys", [0, 1 << 15, (1 << 15) + 1, 300_000])

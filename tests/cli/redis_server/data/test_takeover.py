@@ -152,12 +152,10 @@ def test_an_incomplete_import_changes_nothing(volume, dump):
 
 
 @long
-def test_missing_index_definitions_only_get_a_warning(volume):
+def test_index_definitions_in_an_append_only_file_are_refused(volume):
     commands = [b"FT.CREATE index SCHEMA a TEXT".split(), b"HSET h a b".split()]
     (volume / "appendonly.aof").write_bytes(b"".join(map(encode_command, commands)))
-    server = volume.server("--appendonly", "yes").ready()
-    assert server("DBSIZE") == 1
-    assert "FT.CREATE" in server.events("import_warning")[0]["reason"]
+    assert "definitions of search indexes" in volume.server("--appendonly", "yes").refusal()
 
 
 @long
