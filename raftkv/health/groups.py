@@ -13,14 +13,14 @@ from raftkv.settings import FIRST_GROUP
 
 class Load(msgspec.Struct, frozen=True):
     """commands_per_s: what the group's members execute, wherever the clients are connected.
-    cpu_percent: of one core, at the busiest member. Both are None if a member does not report them."""
+    cpu_percent: of one core, at the busiest member."""
 
     keys: int
     keys_expiring: int
     memory_bytes: int
     memory_limit_bytes: int
-    commands_per_s: int | None
-    cpu_percent: int | None
+    commands_per_s: int
+    cpu_percent: int
     has_keyspace: bool = True
 
 
@@ -70,14 +70,13 @@ class Group(msgspec.Struct, frozen=True):
         resources, members = self.resources, self.member_resources.values()
         if resources is None:
             return None
-        is_measured = all(each.commands_per_s is not None for each in members)
         return Load(
             keys=sum(each.get("keys", 0) for each in resources.key_counts.values()),
             keys_expiring=sum(each.get("expires", 0) for each in resources.key_counts.values()),
             memory_bytes=resources.memory_bytes,
             memory_limit_bytes=resources.memory_limit_bytes,
-            commands_per_s=sum(each.commands_per_s or 0 for each in members) if is_measured else None,
-            cpu_percent=max(each.cpu_percent or 0 for each in members) if is_measured else None,
+            commands_per_s=sum(each.commands_per_s for each in members),
+            cpu_percent=max(each.cpu_percent for each in members),
             has_keyspace=resources.has_keyspace,
         )
 

@@ -80,7 +80,7 @@ class Log:
                 self._add_each(commands)
 
     def _spec_of(self, argv):
-        """None: this version lacks the command, or one of its options."""
+        """None: this version lacks the command."""
         spec = self._specs.get(argv[0].lower()) if argv else None
         if spec is None or (spec.name.startswith("json.") and self._version < versions.EXTENSIONS_SINCE):
             return None

@@ -1,7 +1,6 @@
-"""New commands and new options during a rolling upgrade from raftkv 0.2.0.
+"""Commands and options in entries of an earlier version.
 
-Clients get an error that says why. A script or an old log can still bring such a line into an entry of the old version.
-It must then give the error that the old members give, and change nothing.
+A script or an old log can bring such a line into an entry. It must give the error of that version, and change nothing.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import Error, unknown_command
 from raftkv.machine.envelope import Envelope
+from raftkv.machine.lineage import MINIMUM_BASE_VERSION
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.calls import NOT_ALLOWED, UNKNOWN, WRONG_ARITY
@@ -59,19 +59,6 @@ OPTIONS_OF_VERSION: Final = {11: OPTIONS_0_3}
 
 NEW_OPTIONS: Final = {line: reply for lines in OPTIONS_OF_VERSION.values() for line, reply in lines.items()}
 
-OLD_LINES: Final = (
-    "SET ifeq ifeq NX",
-    "BITOP OR diff one",
-    "HSCAN h 0 MATCH novalues",
-    "ZUNION 2 aggregate count",
-    "ZINTERSTORE count 1 count",
-    "GEOSEARCH g FROMMEMBER bypolygon BYRADIUS 1 m",
-    "SCRIPT EXISTS show",
-    "XADD acked MAXLEN ~ 5 * idmp acked",
-    "XREADGROUP GROUP g claim STREAMS s >",
-    "XREAD STREAMS maxcount + 0 0",
-)
-"""Correct lines in which the word of a new option means something else."""
 
 NEW_COMMANDS: Final = ["BLMOVEM l m LEFT LEFT 0"] + [
     " ".join([spec.name, *["1"] * (abs(spec.arity) - 1)])
@@ -112,12 +99,13 @@ def test_no_option_is_added_to_a_released_version() -> None:
 )
 def test_an_option_begins_with_its_version(version: int, line: str) -> None:
     argv = words(line)
-    assert COMMANDS[argv[0]].version_for(argv) == version
+    assert version <= MINIMUM_BASE_VERSION or COMMANDS[argv[0]].version_for(argv) == version
     assert executed(argv, version - 1) == (NEW_OPTIONS[line], True)
 
 
 def test_a_command_can_get_options_in_several_versions() -> None:
-    spec = replace(COMMANDS[b"SET"], later_options=((99, lambda argv: b"SOON" in argv[3:]),))
+    spec = replace(COMMANDS[b"SET"], new_options=(11, lambda argv: b"IFEQ" in argv[3:]))
+    spec = replace(spec, later_options=((99, lambda argv: b"SOON" in argv[3:]),))
     lines = ("SET k v", "SET k v IFEQ a", "SET k v SOON", "SET k v IFEQ a SOON")
     assert [spec.version_for(words(line)) for line in lines] == [1, 11, 99, 99]
 

@@ -17,7 +17,7 @@ from raftkv.commands.replies import (
 )
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
-from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.types.stream.group_commands import (
     DELIVERED_MAX,
@@ -30,7 +30,7 @@ from raftkv.redis.types.stream.group_commands import (
 from raftkv.redis.types.stream.groups import ConsumerGroup
 from raftkv.redis.types.stream.ids import parse_id
 from raftkv.redis.types.stream.node import ID_MAX, Entry
-from raftkv.redis.types.stream.reading import ReadOptions, Room, has_new_read_option, read_options
+from raftkv.redis.types.stream.reading import ReadOptions, Room, read_options
 from raftkv.redis.types.stream.value import Stream
 
 command: Final = Specs("stream", acl="stream", version=SECOND_RELEASE)
@@ -50,7 +50,6 @@ _MEANINGLESS: Final = (
     keys="RO access half after STREAMS from 4",
     cost=costs.stream_read,
     wait_ms=lambda argv: read_options(argv).timeout_ms,
-    new_options=(OPTIONS_0_3_SINCE, has_new_read_option),
 )
 def xreadgroup(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREADGROUP. This never waits: with BLOCK, `blocking.py` calls `read_as_group` when there are entries."""

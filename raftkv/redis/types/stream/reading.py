@@ -20,7 +20,7 @@ from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_8_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, option_pairs, remembering
 from raftkv.redis.types.stream.ids import parse_id, parse_interval
@@ -243,15 +243,6 @@ _usual_read_options: Final = remembering(_read_options)
 _usual_old_options: Final = remembering(lambda argv: _read_options(argv, has_0_3_options=False))
 
 
-def has_new_read_option(argv: list[bytes]) -> bool:
-    """Whether an XREAD or XREADGROUP is correct, and needs version 11 for it."""
-    try:
-        options = read_options(argv)
-    except Refused:
-        return False
-    return options.claim_ms is not None or options.limits is not None or (options.group is None and b"+" in options.ids)
-
-
 @command(
     "xread",
     -4,
@@ -259,7 +250,6 @@ def has_new_read_option(argv: list[bytes]) -> bool:
     keys="RO access half after STREAMS from 1",
     cost=costs.stream_read,
     wait_ms=lambda argv: read_options(argv).timeout_ms,
-    new_options=(OPTIONS_0_3_SINCE, has_new_read_option),
 )
 def xread(db: Database, argv: list[bytes], *, in_script: bool = False) -> Reply:
     """XREAD. This never waits: with BLOCK, the connection repeats the read (`frontend/parts/blocking/`)."""

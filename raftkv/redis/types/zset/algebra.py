@@ -11,7 +11,6 @@ from math import isnan
 from operator import add
 from typing import Final, NamedTuple
 
-from raftkv.commands.numbers import parse_integer
 from raftkv.commands.refusals import NEGATIVE_LIMIT, SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
@@ -166,23 +165,16 @@ def _store(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
     return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, _OPTIONS[combine])))
 
 
-def _count_option(at: int) -> tuple[int, Callable[[list[bytes]], bool]]:
-    """Return `new_options` for AGGREGATE COUNT. `at`: the position of the number of keys."""
-    return 11, lambda argv: b"COUNT" in map(bytes.upper, argv[at + 1 + (parse_integer(argv[at]) or 0) :])
-
-
 _reading: Final = partial(command, arity=-3, flags="readonly", keys="RO access counted at 1")
-_reading("zunion", cost=costs.sorted_set_union(1), new_options=_count_option(1))(partial(_list, _union))
-_reading("zinter", cost=costs.sorted_set_intersection(1), new_options=_count_option(1))(partial(_list, _intersection))
+_reading("zunion", cost=costs.sorted_set_union(1))(partial(_list, _union))
+_reading("zinter", cost=costs.sorted_set_intersection(1))(partial(_list, _intersection))
 _reading("zdiff", cost=costs.counted_sets(1, costs.first_size))(partial(_list, _difference))
 
 _storing: Final = partial(
     command, arity=-4, flags="write denyoom", keys="OW update; RO access counted at 2", replaces=True
 )
-_storing("zunionstore", cost=costs.sorted_set_union(2), new_options=_count_option(2))(partial(_store, _union))
-_storing("zinterstore", cost=costs.sorted_set_intersection(2), new_options=_count_option(2))(
-    partial(_store, _intersection)
-)
+_storing("zunionstore", cost=costs.sorted_set_union(2))(partial(_store, _union))
+_storing("zinterstore", cost=costs.sorted_set_intersection(2))(partial(_store, _intersection))
 _storing("zdiffstore", cost=costs.counted_sets(2, costs.first_size))(partial(_store, _difference))
 
 

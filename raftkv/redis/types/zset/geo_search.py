@@ -246,12 +246,7 @@ _storing("georadiusbymember", -5, keys=_STORED_KEYS.format(5))(partial(_by_membe
 command("georadiusbymember_ro", -5, "readonly", keys="RO access")(partial(_by_member, may_store=False))
 
 
-def _polygon_option(start: int) -> tuple[int, Callable[[list[bytes]], bool]]:
-    """Return `new_options` for BYPOLYGON. `start`: where the options begin. After FROMMEMBER, it may be a name."""
-    return 11, lambda argv: {b"BYPOLYGON", b"FROMMEMBER"}.intersection(map(bytes.upper, argv[start:])) == {b"BYPOLYGON"}
-
-
-@command("geosearch", -7, "readonly", keys="RO access", new_options=_polygon_option(2))
+@command("geosearch", -7, "readonly", keys="RO access")
 def geosearch(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.peek_as(argv[1], SortedSet))
     search.read(argv[2:], _SEARCH_OPTIONS, has_polygons=db.keyspace.has_0_3_options)
@@ -266,7 +261,6 @@ def geosearch(db: Database, argv: list[bytes]) -> Reply:
     keys="OW update; RO access at 2",
     cost=costs.walk(members_per_unit=1, key_position=2),
     replaces=True,
-    new_options=_polygon_option(3),
 )
 def geosearchstore(db: Database, argv: list[bytes]) -> Reply:
     search = Search(db.fetch_to_remove(argv[2], SortedSet), target=argv[1])
