@@ -39,13 +39,16 @@ from raftkv.web.readiness import HEADER, Unready, why_unready
 
 
 def _read(name: str) -> bytes:
-    return pkgutil.get_data("raftkv.web", name) or b""
+    return pkgutil.get_data("raftkv.web", f"page/{name}") or b""
 
 
+_MODULES: Final = ("api", "board", "charts", "elements", "events", "members", "numbers", "tiles", "usage")
+_SCRIPT: Final = "text/javascript; charset=utf-8"
 FILES: Final[Mapping[str, tuple[str, bytes]]] = {
     "/": ("text/html; charset=utf-8", _read("page.html")),
     "/page.css": ("text/css; charset=utf-8", _read("page.css")),
-    "/page.js": ("text/javascript; charset=utf-8", _read("page.js")),
+    "/page.js": (_SCRIPT, _read("page.js")),
+    **{f"/{name}.js": (_SCRIPT, _read(f"{name}.js")) for name in _MODULES},
 }
 """Path -> (type, content) of the dashboard's page. There is no build step: the files are sent as they are."""
 

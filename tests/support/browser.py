@@ -19,9 +19,11 @@ from tests.support.waiting import wait_until
 
 WAIT_S: Final = 30.0
 FLAGS: Final = (
-    *("--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--remote-debugging-pipe"),
+    *("--headless=new", "--disable-gpu", "--hide-scrollbars", "--remote-debugging-pipe"),
+    *(("--no-sandbox",) if os.geteuid() == 0 else ()),  # otherwise it does not start as root
     # Without these, Chromium calls its maker's servers.
     *("--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"),
+    "--disable-quic",
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 
@@ -57,8 +59,11 @@ class Browser:
         self.resize(width, height)
         scheme = {"name": "prefers-color-scheme", "value": "dark" if is_dark else "light"}
         self.call("Emulation.setEmulatedMedia", features=[scheme])
+        self.open(url)
+
+    def open(self, url: str) -> None:
         self.call("Page.navigate", url=url)
-        self.wait("document.readyState === 'complete' && location.href !== 'about:blank'")
+        self.wait(f"document.readyState === 'complete' && location.href === {url!r}")
 
     def call(self, method: str, **params: Any) -> Any:
         """Send a message of the DevTools protocol, and return the answer."""

@@ -1,0 +1,329 @@
+"""``pytest tests/dashboard_page.py``: the dashboard in Chromium shows only what is true, survives a restart of its
+member, and does not disturb its user. It needs Chromium, so only `make test-monitoring` runs it.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import trio
+
+from raftkv.redis.scripting.host import sha_of
+from raftkv.web.loading import health_checks
+from tests.integration.cluster import Cluster, Member, free_ports, wait_until
+from tests.support.browser import Browser
+from tests.support.cluster import Log
+from tests.support.problem_cases import INFO, everybody
+from tests.support.scripted_cluster import SCRIPTED, Case, health_by_status, scripted_cluster
+
+pytestmark = [pytest.mark.long, pytest.mark.processes]
+
+HEALTHY = "healthy: 3 members, no problems"
+HEALTH = "document.getElementById('health').textContent"
+PROBLEMS = (
+    "[...document.querySelectorAll('#problems li')].map((li) => [...li.children].map((each) => each.textContent))"
+)
+WRITES, READS = (f"(document.querySelector('#times path.{line}')?.getAttribute('d') ?? '')" for line in "ab")
+PEAK = "Number(document.querySelectorAll('#throughput text')[2].textContent.replace(',', ''))"
+"""The highest label of the chart's axis."""
+
+ENDLESS = b"for i = 1, math.huge do local _ = 'job:' .. i end"
+
+
+def text(selector: str) -> str:
+    return f"(document.querySelector({selector!r})?.innerText ?? '')"
+
+
+def tile(number: int) -> str:
+    return text(f".tile:nth-child({number}) strong")
+
+
+def cell(member: Member, label: str = "") -> str:
+    """Without a label: the member's role."""
+    return text(
+        f"#members tbody tr:nth-child({member.id}) > " + (f"[data-label={label}]" if label else ":nth-child(2)")
+    )
+
+
+def url_of(member: Member) -> str:
+    return f"http://127.0.0.1:{member.env['RAFTKV_HTTP_PORT']}/"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    made = Cluster(tmp_path, 3, partitions=True)
+    for member, port in zip(made, free_ports(3), strict=True):
+        member.env["RAFTKV_HTTP_PORT"] = str(port)
+    with made:
+        yield made
+
+
+@pytest.fixture
+def leader(cluster: Cluster) -> Member:
+    return cluster.wait_leader()
+
+
+@pytest.fixture
+def follower(cluster: Cluster, leader: Member) -> Member:
+    return next(member for member in cluster if member is not leader)
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with Browser("about:blank") as made:
+        yield made
+
+
+@pytest.fixture(autouse=True)
+def no_exceptions(browser: Browser) -> Iterator[None]:
+    browser.resize(1280, 1000)
+    browser.errors.clear()
+    yield
+    browser.open("about:blank")
+    assert [error for error in browser.errors if "'source': 'network'" not in error] == []
+
+
+def watch(browser: Browser, member: Member) -> None:
+    browser.open(url_of(member))
+    browser.wait(f"{HEALTH} === {HEALTHY!r}")
+
+
+def wait_for_refreshes(browser: Browser, count: int) -> None:
+    answers = "performance.getEntriesByName(`${location.origin}/api/state`).length"
+    browser.wait(f"{answers} > {browser.run(answers) + count}")  # one more, because the last may not be shown yet
+
+
+def send_until(browser: Browser, member: Member, command: str, condition: str) -> None:
+    with member.client() as client:
+        wait_until(condition, lambda: [client(*command.split()) for _ in range(20)] and browser.run(condition), 30)
+
+
+def assert_same_problems(browser: Browser, port: int, *kinds: str) -> None:
+    """Wait until the page and `raftkv status` both name these problems, in the same words but for durations."""
+    seen = {}
+
+    def are_same() -> bool:
+        health = health_by_status(port)
+        problems = [[each["text"], each["next_step"].replace("`", "")] for each in health["problems"]]
+        seen.update(status=[health["summary"], problems], page=browser.run(f"[{HEALTH}, {PROBLEMS}]"))
+        by_status, by_page = (re.sub(r"for [\d.]+ m?s|[\d,]+ steps", "", str(each)) for each in seen.values())
+        return by_status == by_page and {each["kind"] for each in health["problems"]} == {*kinds}
+
+    try:
+        wait_until(f"both name {kinds}", are_same, 30)
+    except AssertionError as error:
+        error.add_note(str(seen))
+        raise
+
+
+# ---- no figure is wrong or silently old
+
+
+def test_the_page_of_a_dead_member_says_how_old_it_is(browser, cluster, follower) -> None:
+    watch(browser, follower)
+    browser.resize(390, 600)
+    follower.kill()
+    browser.wait(f"{HEALTH} === 'this member does not answer'")
+    assert browser.run(f"[{cell(follower)}, {cell(follower, 'Lag')}]") == ["does not answer", "\N{EN DASH}"]
+    assert not re.search("now|ago", browser.run("document.querySelector('.charts').textContent"))
+    assert "Make leader" not in browser.run(text("#members"))
+    notice = browser.run(text("#stale"))
+    since, age_s = re.match(rf"Member {follower.id} .* since (\d\d:\d\d:\d\d)\. .* (\d+) s old", notice).groups()
+    browser.wait(f"Number({text('#stale')}.match(/since {since}. .* (\\d+) s old/)[1]) > {age_s}")
+    links = browser.run("[...document.querySelectorAll('#stale a')].map((link) => link.href)")
+    assert links == [url_of(member) for member in cluster if member is not follower]
+    browser.run("scrollTo(0, document.body.scrollHeight)")
+    assert browser.run("scrollY > 600 && document.getElementById('stale').getBoundingClientRect().top >= 0")
+
+
+def test_the_page_of_a_frozen_member_says_so_and_recovers(browser, follower) -> None:
+    watch(browser, follower)
+    follower.pause()
+    browser.wait(f"{text('#stale')}.includes('hangs')")
+    follower.resume()
+    browser.wait(f"{HEALTH} === {HEALTHY!r} && document.getElementById('stale').hidden")
+    assert browser.run(cell(follower)) == "follower"
+
+
+def test_only_writes_have_a_latency(browser, leader) -> None:
+    watch(browser, leader)
+    wait_for_refreshes(browser, 2)
+    assert browser.run(f"[{tile(2)}, {WRITES}]") == ["\N{EN DASH}", ""]
+    send_until(browser, leader, "SET a 1", f"{tile(2)}.endsWith('s') && {WRITES} !== ''")
+    browser.wait(f"{tile(2)} === '\N{EN DASH}'")
+    send_until(browser, leader, "SET a 1", f"{WRITES}.split('M').length > 2")
+
+
+def test_a_long_script_is_named(browser, leader, follower) -> None:
+    watch(browser, follower)
+    with leader.client() as client:
+        client("CONFIG", "SET", "script-steps-max", 10**9)
+        client.send("EVAL_RO", ENDLESS, 0)
+        browser.wait(f"{text('#problems')}.includes({sha_of(ENDLESS).decode()!r})")
+        assert browser.run(cell(leader)) == "runs a script"
+        assert_same_problems(browser, follower.port, "script_running")
+
+
+def test_a_long_script_at_the_own_member_is_named(browser, leader) -> None:
+    watch(browser, leader)
+    wait_for_refreshes(browser, 5)  # until the member has closed the browser's spare connections
+    with leader.client() as client:
+        client("CONFIG", "SET", "script-steps-max", 10**9)
+        client.send("EVAL_RO", ENDLESS, 0)
+        browser.wait(f"{HEALTH}.includes({sha_of(ENDLESS).decode()!r})")
+
+
+def test_the_load_before_a_restart_stays_in_the_chart(browser, leader, follower) -> None:
+    watch(browser, leader)
+    send_until(browser, follower, "GET a", f"{PEAK} >= 100 && parseInt({cell(follower, 'Uptime')}) > 14")
+    follower.kill()
+    browser.wait(f"{cell(follower)} === 'does not answer'")
+    peak = browser.run(PEAK)
+    follower.start()
+    browser.wait(f"parseInt({cell(follower, 'Uptime')}) > 5")
+    assert browser.run(f"[{PEAK}, document.getElementById('chart-gaps')?.hidden]") == [peak, True]
+    browser.call("Page.reload")
+    browser.wait(f"{text('#chart-gaps')}.startsWith('The charts lack member {follower.id} before')")
+
+
+def test_reads_at_a_follower_have_a_line(browser, leader, follower) -> None:
+    watch(browser, leader)
+    send_until(browser, follower, "GET a", f"{READS}.includes('L')")
+
+
+def test_an_idle_cluster_has_no_commands(browser, leader) -> None:
+    watch(browser, leader)
+    wait_for_refreshes(browser, 2)
+    assert browser.run(f"[{tile(1)}, {PEAK}]") == ["0", 4]
+    assert set(re.findall(r"\d+/s", browser.run(text("#members")))) == {"0/s"}
+
+
+def test_a_dead_follower_has_no_lag(browser, cluster, leader, follower) -> None:
+    watch(browser, leader)
+    cluster.wait_equal()
+    follower.kill()
+    browser.wait(f"{cell(follower)} === 'does not answer'")
+    assert browser.run(cell(follower, "Lag")) != "none"
+
+
+@pytest.mark.parametrize(("keys", "shown"), [(99_998, "99,998"), (999_400, "999 k"), (999_600, "1.00 M")])
+def test_large_numbers_are_rounded(browser, keys: int, shown: str) -> None:
+    reports = everybody(info=INFO | {"shard_db0": f"keys={keys // 2}", "shard_has_keyspace": "1"})
+    with scripted_cluster(Case("", reports)) as first:
+        browser.open(f"http://127.0.0.1:{first.http_port}/")
+        assert browser.wait(tile(3)) == shown
+
+
+# ---- the page and raftkv status name the same problems
+
+
+@pytest.mark.parametrize("name", SCRIPTED)
+def test_each_kind_of_problem(browser, name: str) -> None:
+    with scripted_cluster(SCRIPTED[name]) as first:
+        browser.open(f"http://127.0.0.1:{first.http_port}/")
+        browser.wait(text("#problems"))
+        assert_same_problems(browser, first.port, SCRIPTED[name].kind)
+
+
+def test_a_partition(browser, cluster, leader, follower) -> None:
+    """The follower then restarts behind a partial one, so that it knows only one other client address."""
+    [third] = [member for member in cluster if member not in (leader, follower)]
+    watch(browser, follower)
+    cluster.partitions.split([follower.id], [leader.id, third.id])
+    browser.wait(text("#problems"))
+    assert_same_problems(browser, follower.port, "link_broken")
+    follower.kill()
+    cluster.partitions.split([follower.id], [third.id])
+    follower.start()
+    browser.wait(f"{text('#problems')}.includes('1 broken link') && {cell(third)} === 'follower'")
+    assert_same_problems(browser, follower.port, "link_broken")
+
+
+def test_a_frozen_member(browser, leader, follower) -> None:
+    watch(browser, leader)
+    follower.pause()
+    assert_same_problems(browser, leader.port, "member_down")
+    assert "restart it" in browser.run(text("#problems"))
+    assert f"member {follower.id}" in browser.run(text("#chart-gaps"))
+
+
+# ---- the page survives its member's restart
+
+
+def test_a_member_that_starts_says_so(browser, follower) -> None:
+    """A start is too short to be seen for certain, so this process gives the answers of a member that loads data."""
+    watch(browser, follower)
+    follower.kill()
+    with socket.create_server(("127.0.0.1", int(follower.env["RAFTKV_HTTP_PORT"]))) as sock:
+        listener = trio.SocketListener(trio.socket.from_stdlib_socket(sock))
+        with health_checks([listener], "this member is loading its data", Log()):
+            browser.wait(f"{HEALTH} === 'this member is loading its data'")
+    follower.start()
+    browser.wait(f"{HEALTH} === {HEALTHY!r}")
+
+
+def test_a_lost_login_is_repeated(browser, follower) -> None:
+    watch(browser, follower)
+    browser.call("Network.enable")
+    with ExitStack() as stack:
+        browser.call("Network.setBlockedURLs", urls=["*/api/login"])
+        stack.callback(browser.call, "Network.setBlockedURLs", urls=[])
+        follower.kill()
+        follower.start()
+        browser.wait("performance.getEntriesByName(`${location.origin}/api/login`).length > 1")
+    browser.wait(f"{HEALTH} === {HEALTHY!r} && document.getElementById('login').hidden")
+
+
+def test_a_password_is_asked_for(browser, leader) -> None:
+    watch(browser, leader)
+    with leader.client() as client:
+        client("CONFIG", "SET", "requirepass", "secret")
+    browser.wait(f"{HEALTH} === 'please log in' && document.getElementById('board').hidden")
+    submit = "document.getElementById('password').value = '%s', document.getElementById('login').requestSubmit()"
+    browser.run(submit % "wrong")
+    browser.wait(f"{text('#wrong')} === 'The user or the password is wrong.'")
+    browser.run(submit % "secret")
+    browser.wait(f"{HEALTH} === {HEALTHY!r}")
+
+
+def test_actions_at_a_dead_member_say_what_to_do(browser, follower) -> None:
+    watch(browser, follower)
+    follower.kill()
+    browser.run("['sample', 'backup', 'yes'].forEach((id) => document.getElementById(id).click())")
+    browser.wait(f"{text('#top-keys')}.includes('failed') && !{text('#title')}.includes('?')")
+    for place in ("#top-keys", "#text"):
+        assert "member does not answer. Try again later, or at another member" in browser.run(text(place))
+
+
+# ---- a refresh disturbs no user
+
+
+def test_scrolling_focus_and_selection_stay(browser, leader) -> None:
+    browser.resize(660, 390)
+    watch(browser, leader)
+    browser.run("document.querySelector('#members button').focus()")
+    browser.run("document.querySelector('#members .scroll').scrollLeft = 50")
+    browser.run("getSelection().selectAllChildren(document.querySelector('#members code'))")
+    state = (
+        "[document.querySelector('#members .scroll').scrollLeft, document.activeElement.tagName, `${getSelection()}`]"
+    )
+    before = browser.run(state)
+    assert (before[:2], before[2].startswith("127.0.0.1:")) == ([50, "BUTTON"], True)
+    wait_for_refreshes(browser, 1)
+    assert browser.run(state) == before
+
+
+def test_a_chart_goes_on_under_the_pointer(browser, leader) -> None:
+    watch(browser, leader)
+    line = "document.querySelector('#throughput path.a').getAttribute('d')"
+    browser.wait(line)
+    box = browser.run("document.getElementById('throughput').getBoundingClientRect().toJSON()")
+    browser.call("Input.dispatchMouseEvent", type="mouseMoved", x=box["right"] - 20, y=box["top"] + 50)
+    browser.wait("document.querySelector('#throughput .cursor') !== null")
+    send_until(browser, leader, "GET a", f"{PEAK} >= 100")
+    assert browser.run("document.querySelector('#throughput .cursor') !== null")
