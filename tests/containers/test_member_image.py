@@ -31,8 +31,16 @@ def healthy(container):
     [("", 7001), ("--user 1000", 7001), ("--read-only --cap-drop ALL", 7001), ("-e RAFTKV_CLIENT_PORT=6379", 6379)],
 )
 def test_a_member_is_healthy_and_serves_the_host(engine, options, port):
+    options += f" -e RAFTKV_CLIENT_REQUIREPASS={PASSWORD}"
     member = healthy(engine.start(f"{options} -p 127.0.0.1::{port} {MEMBER_IMAGE}"))
-    assert run("redis-cli", "-p", str(member.host_port(port)), "incr", "visits") == "1"
+    assert ask(member.host_port(port), "incr visits") == "1"
+    member.stop()
+
+
+@pytest.mark.parametrize(("options", "reply"), [("", "DENIED"), ("-e RAFTKV_CLIENT_PROTECTED_MODE=false", "PONG")])
+def test_without_a_password_the_host_is_refused(engine, options, reply):
+    member = healthy(engine.start(f"{options} -p 127.0.0.1::7001 {MEMBER_IMAGE}"))
+    assert reply in run("redis-cli", "-p", str(member.host_port(7001)), "ping", check=False)
     member.stop()
 
 
@@ -99,6 +107,14 @@ def test_the_compose_file_survives_a_kill_a_restart_and_a_lost_volume(three):
     three.lose_volume("raftkv1", "data1")
     start_all(three)
     assert ask(7001, "get visits") == "3"
+
+
+def test_a_new_password_of_the_compose_file_holds_and_so_does_its_rollback(three):
+    for password in ("another", PASSWORD):
+        three.variables["RAFTKV_CLIENT_REQUIREPASS"] = password
+        three.compose("down")
+        start_all(three)
+        assert run("redis-cli", "-p", "7002", "-a", password, "set", "k", "1") == "OK"
 
 
 def test_the_host_imports_into_the_compose_file_through_each_port(three, engine):

@@ -641,8 +641,12 @@ def test_without_a_file(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", ["app", "monitor", "operator", "backup"])
-def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
-    cluster = make_cluster(client_users_file="conf/users.acl")
+def test_the_example_file(make_cluster: MakeCluster, name: str, tmp_path: Path) -> None:
+    shipped = make_cluster(client_users_file="conf/users.acl").frontend.users.get(name.encode()).user
+    assert (shipped.passwords, shipped.needs_no_password) == ((), False), "nobody can log in"
+    file = tmp_path / "users.acl"
+    file.write_text(Path("conf/users.acl").read_text().replace(f"user {name} on", f"user {name} on >secret"))
+    cluster = make_cluster(client_users_file=str(file))
     lines = {
         "app": (
             *("set app:1 x", "publish app:news x", "eval return(1) 0", "fcall f 0"),
@@ -669,7 +673,7 @@ def test_the_example_file(make_cluster: MakeCluster, name: str) -> None:
         "backup": ("get app:1", "raft.node remove 1", "keys *"),
     }
     client = cluster.connect()
-    assert client.ask(f"auth {name} CHANGE-ME-{list(lines).index(name) + 1}") == OK
+    assert client.ask(f"auth {name} secret") == OK
     for line in lines[name]:
         reply = client.ask(line)
         assert not (isinstance(reply, Error) and reply.text.startswith("NOPERM")), line
