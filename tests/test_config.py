@@ -199,6 +199,12 @@ def test_missing_and_unreadable_files(tmp_path: Path) -> None:
     assert "is not TOML" in refused(tmp_path / "latin.toml").reason
 
 
+def test_an_empty_variable_does_not_remove_the_password_of_the_file(tmp_path) -> None:
+    file = tmp_path / "raftkv.toml"
+    file.write_text('[client]\nrequirepass = "secret"\n')
+    assert load(file, {"RAFTKV_CLIENT_REQUIREPASS": ""}, {}).client.requirepass == "secret"
+
+
 def test_wrong_variable() -> None:
     error = refused(env={"RAFTKV_CLIENT_PORT": "many"})
     assert (error.source, error.key, error.value) == ("variable RAFTKV_CLIENT_PORT", "client.port", "many")

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from raftkv.datadir import origin
+from raftkv.datadir import given, origin
 from raftkv.datadir.data_directory import QUARANTINE, content, mark_state_wrong
 from raftkv.datadir.origin import cluster_id
 from raftkv.errors import InvalidRequest, NotDone, StorageFailed
@@ -118,6 +118,7 @@ def restore_state(
         _write_snapshot(files, meta, slices, data_dir, cluster)
         _write_log(files, meta, data_dir, member_id, cluster)
         origin.store(files, data_dir, cluster)
+        given.store(files, data_dir, given.GivenRecord(is_restored=True))
         files.unlink(f"{data_dir}/{QUARANTINE}")
         files.fsync_directory(data_dir)
     except (OSError, StorageFailed) as error:

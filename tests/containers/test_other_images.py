@@ -42,14 +42,19 @@ def test_the_password_of_redis_stack(engine, volume):
     flags, _ = refusal(engine, options)
     assert engine.as_root(volume, "find .") == before
     check_data_and_password(start(engine, options, flags))
-    assert "other_image_setting_ignored" in start(engine, options).log(), "a member with data only warns"
+    assert refusal(engine, options)[0] == flags, "the only member stores no password"
 
 
-def test_a_password_variable_alone_gets_a_warning(engine):
-    server = start(engine, f"-e REDIS_PASSWORD={PASSWORD} -v {engine.volume()}:/var/lib/redis")
-    [warning] = [line for line in server.log().splitlines() if "other_image_setting_ignored" in line]
-    assert "REDIS_PASSWORD" in warning
-    assert PASSWORD not in server.log()
+def test_a_password_variable_needs_a_password_or_an_empty_one(engine):
+    options = f"-e REDIS_PASSWORD={PASSWORD} -v {engine.volume()}:/var/lib/redis"
+    assert refusal(engine, options) == (FLAG, None)
+    assert ask(start(engine, options, "--requirepass ''"), "INCR visits", password=None) == 1
+
+
+def test_the_process_list_has_no_password(engine):
+    shown = start(engine, "", f"redis-server {FLAG}").exec("sh -c 'tr -d \"\\\\000\" </proc/1/cmdline'")
+    assert "--requirepass*" in shown
+    assert PASSWORD not in shown
 
 
 def test_the_volume_of_bitnami_and_the_way_back(engine, volume):

@@ -105,6 +105,18 @@ def all_pods_deleted(db, writer):
     db.wait_whole()
 
 
+def changed_password(db, writer):
+    """The Secret gets another password, and is rolled back. The first pod that restarts changes it for all."""
+    before = db.password()
+    for password in ("another one", before):
+        kubectl("patch", "secret", db.name, "--patch", json.dumps({"stringData": {"password": password}}))
+        for ordinal in (3, 2, 1):
+            db.delete_pods(ordinal)
+            db.wait_whole()
+    with db.client(password="another one") as stranger, pytest.raises(redis.AuthenticationError):
+        stranger.ping()
+
+
 def full_memory(db, writer):
     """The lab ignores the limits of containers, so the automatic limit is far away."""
     assert wait("it answers", lambda: _config(db, None, "maxmemory")) == "0"
@@ -168,7 +180,17 @@ def second_group(db, writer):
     assert first_pods() == before
 
 
-DAILY = (install, lost_volumes, scaling, eviction, rolling_update, all_pods_deleted, second_group, full_memory)
+DAILY = (
+    install,
+    lost_volumes,
+    scaling,
+    eviction,
+    rolling_update,
+    all_pods_deleted,
+    changed_password,
+    second_group,
+    full_memory,
+)
 
 
 # ---- as a subchart

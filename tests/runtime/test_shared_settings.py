@@ -219,8 +219,10 @@ def test_a_client_that_connected_before_the_member_knew_the_password_must_log_in
 
 
 @pytest.mark.slow
-def test_another_value_in_the_own_file_is_logged_and_does_not_count(make_cluster: Callable[..., Cluster]) -> None:
+def test_another_value_in_the_own_file_is_logged_and_does_not_count(make_cluster, tmp_path) -> None:
     cluster = make_cluster(redis_memory_bytes_max="5000000000", client_requirepass="mine")
+    cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
+    cluster.advance(2000)
     cluster.frontend.log = told = Told()
     client = cluster.connect()
     client.ask("auth mine")
@@ -230,8 +232,8 @@ def test_another_value_in_the_own_file_is_logged_and_does_not_count(make_cluster
     assert client.ask("config get maxmemory") == [b"maxmemory", b"6442450944"]
     values = [(f["setting"], f["own_value"], f["cluster_value"]) for event, f in told if event == "setting_overridden"]
     assert values == [
-        ("redis.memory_bytes_max", "5000000000", "6442450944"),
         ("client.requirepass", "(hidden)", "(hidden)"),
+        ("redis.memory_bytes_max", "5000000000", "6442450944"),
     ]
 
     told.clear()
@@ -239,23 +241,22 @@ def test_another_value_in_the_own_file_is_logged_and_does_not_count(make_cluster
     client.ask("acl setuser somebody on")
     cluster.advance(2000)
     assert told == [], "nothing new is overridden"
-    cluster.frontend.shared.change_here({"redis.memory_bytes_max": "7000000000", "client.requirepass": "new"})  # SIGHUP
-    cluster.advance(2000)
-    assert [fields["setting"] for _, fields in told] == ["redis.memory_bytes_max", "client.requirepass"]
 
 
 @pytest.mark.slow
 def test_the_own_file_may_hold_the_same_password(
-    make_cluster: Callable[..., Cluster], slow_checks: list[bytes]
+    make_cluster: Callable[..., Cluster], slow_checks: list[bytes], tmp_path: Path
 ) -> None:
     cluster = make_cluster(client_requirepass="same")
+    cluster.frontend.shared.use_directory(str(tmp_path), run_jobs)
     cluster.frontend.log = told = Told()
     client = cluster.connect()
     client.ask("auth same")
     client.ask("config set requirepass same")
     cluster.advance(2000)
+    slow_checks.clear()
     assert cluster.connect().ask("auth same") == OK
-    assert slow_checks == [b"same"]
+    assert slow_checks == []
     assert [event for event, _ in told if event == "setting_overridden"] == []
 
 
@@ -371,3 +372,9 @@ def test_an_operator_who_has_locked_out_everybody_gets_in_again(cluster: Cluster
     client = cluster.connect()
     assert client.pipeline("ping", "auth new", "acl whoami", "set a 1") == [NOAUTH, OK, b"default", OK]
     assert not (tmp_path / NEW_PASSWORD_FILE).exists()
+
+
+@pytest.mark.parametrize("name", ["min-replicas-to-write", "min-slaves-to-write"])
+def test_a_minimum_of_replicas_is_refused_because_it_would_not_hold(client: Client, name: str) -> None:
+    assert "cluster.min_majority" in client.ask(f"config set {name} 10").text
+    assert client.pipeline(f"config set {name} 0", f"config get {name}") == [OK, [name.encode(), b"0"]]

@@ -19,8 +19,8 @@ class MissingFeature(NamedTuple):
 
 
 _USERS: Final = MissingFeature(
-    "users are replicated, and are not read from a file at each start. Create them with ACL SETUSER, or give a new"
-    " cluster its first users with client-users-file",
+    "users are replicated, and a file does not replace them at each start. Create them with ACL SETUSER, or use"
+    " client-users-file, whose changed lines apply at a start",
     ("",),
 )
 _REPLICA: Final = MissingFeature(

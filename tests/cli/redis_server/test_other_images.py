@@ -5,6 +5,7 @@ import shlex
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from raftkv.cli.redis_server.configuration import translate
@@ -12,6 +13,7 @@ from raftkv.cli.redis_server.directives import DirectiveReader
 from raftkv.cli.redis_server.other_images import IMAGE_MARKER, check_other_images
 from raftkv.datadir import data_directory
 from raftkv.errors import InvalidRequest
+from raftkv.runtime import shared_settings
 
 STACK = {"REDIS_ARGS": "--save 60 1 --requirepass hunter2"}
 
@@ -63,9 +65,10 @@ def test_flags_without_a_password_pass(root, flags):
 
 
 @pytest.mark.parametrize("name", ["REDIS_PASSWORD", "VALKEY_PASSWORD_FILE", "REDIS_EXTRA_FLAGS"])
-def test_a_password_variable_alone_gets_a_warning(root, name):
+def test_a_password_variable_is_refused_unless_a_password_or_none_is_given(root, name):
     env = {name: "--requirepass hunter2"}
-    assert root.warnings(**env) == [name]
+    assert root.lines_to_add(**env) == ["--requirepass <your password>"]
+    assert root.warnings("--requirepass ''", **env) == []
     assert root.warnings("--requirepass a", **env) == root.warnings(**{name: ""}) == []
 
 
@@ -100,10 +103,22 @@ def test_var_lib_redis_counts_only_with_redis_files_and_in_the_image(root):
     assert root.warnings("--dbfilename cache.rdb") == []
 
 
-def test_a_member_that_joins_or_has_data_only_warns(root):
+@pytest.mark.parametrize(
+    ("password", "default", "starts"),
+    [("", None, False), ("hash", None, True), ("hash", b"on nopass", False), ("", b"off", True)],
+)
+def test_a_member_with_data_starts_only_if_that_demands_a_password(root, password, default, starts):
+    assert root.lines_to_add("--cluster-join 127.0.0.1:8002 --peer-port 8001", **STACK)
+    root.create(f"data/member/{data_directory.FILE}")
+    stored = shared_settings.Remembered(1, {"client.requirepass": password}, default and [(b"default", default)])
+    Path("member", shared_settings.FILE).write_bytes(msgspec.json.encode(stored))
+    assert root.warnings(**STACK) == ["REDIS_ARGS"] if starts else root.lines_to_add(**STACK)
+
+
+def test_a_member_that_joins_or_has_data_only_warns_of_a_volume(root):
     root.create("bitnami/redis/data/dump.rdb")
-    expected = ["/bitnami/redis/data", "REDIS_ARGS"]
-    assert root.warnings("--cluster-join 127.0.0.1:8002 --peer-port 8001", **STACK) == expected
+    expected = ["/bitnami/redis/data"]
+    assert root.warnings("--cluster-join 127.0.0.1:8002 --peer-port 8001") == expected
     assert list(Path().iterdir()) == []
     root.create(f"data/member/{data_directory.FILE}")
-    assert root.warnings(**STACK) == expected
+    assert root.warnings() == expected
