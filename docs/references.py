@@ -51,7 +51,7 @@ def setting_facts(setting: Setting) -> Iterator[str]:
     unit = f" ({setting.unit})" if setting.unit else ""
     flags = " or ".join(f"`--{name}`" for name in (setting.dashed, setting.alias) if name)
     changes = {
-        "cluster": f"`CONFIG SET {setting.dashed}` changes it on all members, persistently. So does a change in a member's settings.",
+        "cluster": f"`CONFIG SET {setting.dashed}` changes it on all members, persistently. So does editing it.",
         "member": f"`CONFIG SET {setting.dashed}` changes it on one member until it restarts. SIGHUP reloads it.",
         "": "Changing it requires a restart.",
     }

@@ -117,8 +117,8 @@ def restore_state(
         mark_state_wrong(files, data_dir, UNFINISHED)
         _write_snapshot(files, meta, slices, data_dir, cluster)
         _write_log(files, meta, data_dir, member_id, cluster)
-        origin.store(files, data_dir, cluster)
         given.store(files, data_dir, given.GivenRecord(is_restored=True))
+        origin.store(files, data_dir, cluster)
         files.unlink(f"{data_dir}/{QUARANTINE}")
         files.fsync_directory(data_dir)
     except (OSError, StorageFailed) as error:

@@ -113,9 +113,9 @@ class FullDisk(Files):
 
 
 def test_wherever_the_disk_refuses_the_directory_serves_no_cluster(tmp_path: Path, backup: Backup) -> None:
-    """Renames: of QUARANTINE, of the snapshot, of the segment, of IDENTITY, of CLUSTER. Once, a member started with
-    such a directory, and served an empty database."""
-    for renames in range(5):
+    """Renames: of QUARANTINE, of the snapshot, of the segment, of IDENTITY, of GIVEN, of CLUSTER. Once, a member
+    started with such a directory, and served an empty database."""
+    for renames in range(6):
         directory = tmp_path / f"new{renames}"
         with pytest.raises(NotDone, match="No space left"):
             restore_backup(backup, str(directory), 4, NEW, no_bytes, FullDisk(renames))
@@ -123,8 +123,8 @@ def test_wherever_the_disk_refuses_the_directory_serves_no_cluster(tmp_path: Pat
         if renames:
             with pytest.raises(StateDiffers, match="empty the directory, and restore again"):
                 check_state_not_wrong(Files(), str(directory))
-    restore_backup(backup, str(tmp_path / "new5"), 4, NEW, no_bytes, FullDisk(5))
-    check_state_not_wrong(Files(), str(tmp_path / "new5"))
+    restore_backup(backup, str(tmp_path / "new6"), 4, NEW, no_bytes, FullDisk(6))
+    check_state_not_wrong(Files(), str(tmp_path / "new6"))
 
 
 def test_damage_after_the_first_look_is_found_all_the_same(tmp_path: Path, backup: Backup) -> None:

@@ -186,7 +186,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CONFIG GET requirepass",
-        "returns a hash after CONFIG SET has set the password",
+        "returns a hash once the cluster has stored the password",
         "the password itself must not be in logs, snapshots and backups",
     ),
     KeyDifference(
