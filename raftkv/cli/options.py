@@ -15,8 +15,7 @@ Password = Annotated[
     typer.Option(
         envvar="RAFTKV_CLIENT_REQUIREPASS",
         metavar="TEXT",
-        help="Password of the cluster, if it has one. Prefer the environment variable, because flags are visible to"
-        " other users. `raftkv --user NAME` selects the ACL user.",
+        help="Password of the cluster, if it has one. `raftkv --user NAME` selects the ACL user.",
     ),
 ]
 At = Annotated[

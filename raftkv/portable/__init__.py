@@ -8,6 +8,7 @@ client library and the tools that ask a member work.
     disks.py         syncing, preallocation, and the type of a file system
     resources.py     the clock, memory, CPUs and open files of this process
     children.py      processes that end with their parent
+    command_line.py  hides passwords from the process list
     interpreter.py   the command that starts Python
     numpy_import.py  imports numpy if the CPU can run it
 """
