@@ -99,6 +99,13 @@ def test_a_member_is_waited_for_until_it_has_the_writes_from_before_the_backup(t
     assert names[:5] == [*["RAFT.STALENESS"] * 4, "RAFT.SNAPSHOT"]
 
 
+def test_a_backup_does_not_wait_for_an_entry_that_is_only_announced(tmp_path: Path, content: bytes) -> None:
+    """This is the leader's status while the disks of both followers hang."""
+    leader = {**CURRENT, "RAFT.STATUS": status(1, leader=1, commit=8, applied=7), "RAFT.SNAPSHOT": holding(content)}
+    with member(leader) as address:
+        assert run("backup", address, tmp_path / "b").exit_code == 0
+
+
 UNCONFIRMED = {
     "has no leader": {"RAFT.STATUS": status(2, leader=None, applied=7), "RAFT.STALENESS": None},
     "has not caught up": {"RAFT.STALENESS": 60_000},  # also a deposed leader that has not heard of it

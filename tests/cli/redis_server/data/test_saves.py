@@ -2,6 +2,7 @@
 
 import os
 import signal
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -210,8 +211,9 @@ def test_a_follower_saves_every_acknowledged_write_or_nothing(make_members):
     with pytest.raises(ReplyError, match="no quorum"):
         follower("SAVE")
     assert list(volume.redis_files("set-aside")) == [LAST_GOOD]
-    follower.fetch(volume / "dump.rdb")
-    assert volume.keys_of_redis() == {*keys, b"later"}
+    with pytest.raises(subprocess.CalledProcessError):
+        follower.fetch(volume / "dump.rdb")
+    assert list(volume.redis_files("set-aside")) == [LAST_GOOD]
 
 
 @long
