@@ -249,6 +249,8 @@ def test_a_frozen_member(browser, leader, follower) -> None:
     follower.pause()
     assert_same_problems(browser, leader.port, "member_down")
     assert "restart it" in browser.run(text("#problems"))
+    events = browser.run(text("#events"))  # the wait for the frozen member must not make the others' events younger
+    assert events.index(f"Member {leader.id} leads") < events.index(f"Member {leader.id} started")
     assert f"member {follower.id}" in browser.run(text("#chart-gaps"))
 
 
