@@ -39,6 +39,8 @@ class Membership(msgspec.Struct, array_like=True, frozen=True):
     addresses: member id -> peer address, host:port.
     removed: ids of former members. They are never used again: a late message of the old holder would be taken for a
         message of the new one.
+    tokens: member id -> the token of the data directory that holds it (`directories.py`).
+    retired: the tokens that were replaced, oldest first.
     """
 
     voters: tuple[int, ...]
@@ -47,6 +49,8 @@ class Membership(msgspec.Struct, array_like=True, frozen=True):
     joining: tuple[int, ...] = ()
     addresses: dict[int, str] = {}
     removed: tuple[int, ...] = ()
+    tokens: dict[int, int] = {}
+    retired: tuple[int, ...] = ()
 
     @classmethod
     def founding(cls, addresses: Mapping[int, str]) -> Membership:
@@ -67,8 +71,14 @@ class Membership(msgspec.Struct, array_like=True, frozen=True):
         return frozenset(self.voters + self.outgoing + self.learners)
 
     def encode(self) -> bytes:
-        """Equal memberships give equal bytes, because `_following` sorts the addresses by id."""
-        return _encoder.encode(self)
+        """Equal memberships give equal bytes, because `_following` sorts the addresses by id. Without tokens, these
+        are the bytes of release 0.16.0."""
+        fields = msgspec.structs.astuple(self)
+        return _encoder.encode(fields if self.tokens or self.retired else fields[:-2])
+
+    def has_new_tokens(self, before: Membership) -> bool:
+        """Whether this membership lists tokens that the one before it lacks. Then nothing else differs."""
+        return not self.tokens.items() <= before.tokens.items()
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -86,7 +96,7 @@ def decode_membership(data: bytes) -> Membership:
 
 def first_step(now: Membership, target: Membership) -> Membership:
     """The first membership to append on the way from `now` to `target`: a joint one if the voters differ, and otherwise
-    `target` itself. Neither `now` nor `target` is joint. `target.removed` is ignored, and worked out here."""
+    `target` itself. Neither `now` nor `target` is joint. Its removed ids and its tokens are worked out here."""
     if target.voters == now.voters:
         return _following(now, target)
     return _following(now, msgspec.structs.replace(target, outgoing=now.voters))
@@ -104,6 +114,8 @@ def _following(now: Membership, then: Membership) -> Membership:
         then,
         addresses={member: addresses[member] for member in sorted(members) if member in addresses},
         removed=tuple(sorted({*now.removed, *(now.members - members)})),
+        tokens={member: token for member, token in now.tokens.items() if member in members},
+        retired=now.retired,
     )
 
 

@@ -12,7 +12,7 @@ import pytest
 import raftkv
 from raftkv.errors import StateDiffers
 from raftkv.portable.sockets import TCP_USER_TIMEOUT
-from raftkv.runtime.peers import connection_policy
+from raftkv.runtime.peers import second_processes
 from raftkv.runtime.peers.links import Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.server.embed import local_members
@@ -23,7 +23,7 @@ from tests.support.waiting import let_run_until
 async def test_a_copy_of_a_member_that_runs_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A machine was cloned. Once, both processes went on for ever, and each took the place of the other one at some of
     the members. So member 2 could vote twice."""
-    monkeypatch.setattr(connection_policy, "DUPLICATE_S", 0)
+    monkeypatch.setattr(second_processes, "DUPLICATE_S", 0)
     with local_members(3) as addresses:
         members = {1: addresses[1], 2: addresses[2]}
         async with raftkv.open_server(data=tmp_path / "1", id=1, members=members) as one:

@@ -30,6 +30,9 @@ class MemberIdentity(msgspec.Struct, frozen=True):
     first_cluster_id: str = ""
     """See `ClusterOrigin` for these three."""
 
+    token: int = 0
+    """That of the data directory (`raft/directories.py`). 0: it has none."""
+
     secret: Secret | None = None
     """None: the network is trusted."""
 
@@ -52,4 +55,5 @@ class MemberIdentity(msgspec.Struct, frozen=True):
             machine=self.machine,
             group=self.group,
             first_cluster_id=self.first_cluster_id,
+            token=self.token,
         )
