@@ -23,6 +23,7 @@ from raftkv.testing.simulator.event_recorder import EventRecorder
 from raftkv.testing.simulator.invariants.base import ObservedCluster
 from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.network import Network
+from raftkv.testing.simulator.replacements import Replacements
 from raftkv.testing.simulator.scenario import FAILOVERS, Scenario
 from raftkv.testing.simulator.schedule import Schedule
 
@@ -86,6 +87,7 @@ class Faults:
     _events: EventRecorder
     _observed: ObservedCluster
     _auto: AutoMembers
+    _replacements: Replacements
 
     def __post_init__(self) -> None:
         self._members = self._observed.members
@@ -137,6 +139,7 @@ class Faults:
         self._over = True
         self._network.rough = False
         self._network.heal_all()
+        self._replacements.end()
         for member in self._members.values():
             member.entry_us = 0
             member.disk.slow_factor = 1
@@ -340,16 +343,26 @@ class Faults:
         self.empty_if_safe(self._any())
 
     def empty_if_safe(self, member: SimulatedMember) -> bool:
-        """Let this member start again without its data, if all others have theirs. A new cluster is spared: nobody can
-        tell yet who was there before (`RaftState.nobody_is_new`)."""
-        known = next((entry.index for entry in self._observed.committed if SET_VERSION in entry.data), None)
-        others = [other for other in self._members.values() if other is not member]
-        if known is None or not all(self._has_data(other, known) for other in others):
+        """Let this member start again without its data."""
+        if not self._may_lose_data(member):
             return False
         self._events.record("lose data", member.id)
         member.lose_data()
         self._schedule.after(self._duration_us(), member.start)
         return True
+
+    def replace_process(self) -> None:
+        member = self._leader() if self._random.random() < 0.3 else self._any()
+        if self._may_lose_data(member) and self._replacements.may_replace(member):
+            self._events.record("replace", member.id)
+            self._replacements.replace(member, self.strike)
+
+    def _may_lose_data(self, member: SimulatedMember) -> bool:
+        """Whether all others have their data. A new cluster is spared: nobody can tell yet who was there before
+        (`RaftState.nobody_is_new`)."""
+        known = next((entry.index for entry in self._observed.committed if SET_VERSION in entry.data), None)
+        others = [other for other in self._members.values() if other is not member]
+        return known is not None and all(self._has_data(other, known) for other in others)
 
     def _has_data(self, member: SimulatedMember, index: int) -> bool:
         is_blank = member.replica is not None and member.replica.node.is_blank

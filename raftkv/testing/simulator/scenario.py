@@ -125,6 +125,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     aims_at_follower_commit: bool = False
     """Whether the clients and faults of follower_commits.py take part."""
 
+    has_tokens: bool = False
+    """Whether the directories have tokens, which the fault "replace_process" needs (replacements.py)."""
+
     lasting_fault: str = ""
     """One of `LASTING_FAULTS`. It follows the other faults, and lasts until the verdict must show it (verdict.py)."""
 
@@ -237,6 +240,9 @@ BACKLOG_SEEDS = range(4_000_000, 5_000_000)
 FOLLOWER_COMMIT_SEEDS = range(5_000_000, 6_000_000)
 """Each of these has groups of three, whose followers may commit first."""
 
+REPLACEMENT_SEEDS = range(6_000_000, 7_000_000)
+"""In most of these, members get new processes, and the old ones return."""
+
 EARLY_SNAPSHOT_SEEDS = range(80, 90)
 """From AUTO_SEEDS_FROM on: the values of seed % 100 whose members have no thresholds, and take early snapshots."""
 
@@ -271,6 +277,8 @@ def _draw_kind_of_run(seed: int, groups: int) -> Scenario:
         return _with_backlogs(scenario)
     if seed in FOLLOWER_COMMIT_SEEDS:
         return _with_follower_commit(scenario)
+    if seed in REPLACEMENT_SEEDS:
+        return _with_replacements(scenario)
     if seed < AUTO_SEEDS_FROM or seed % 4:
         return scenario
     faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"} | AUTO_FAULTS
@@ -308,6 +316,17 @@ def _with_follower_commit(scenario: Scenario) -> Scenario:
         faults=scenario.faults | ({"lose_data": 1} if may_lose_data else {}),
         fault_interval_ms=(3 * low_ms, 3 * high_ms),
     )
+
+
+def _with_replacements(scenario: Scenario) -> Scenario:
+    """Tokens need real links. Runs that change the members replace nobody, because a disk is emptied only with fixed
+    members."""
+    scenario = msgspec.structs.replace(scenario, has_tokens=True, datagrams=False)
+    if "change_members" in scenario.faults:
+        return scenario
+    faults = scenario.faults | {"replace_process": sum(scenario.faults.values()) // 2}
+    duration_ms = max(scenario.duration_ms, 4000)
+    return msgspec.structs.replace(scenario, spares=0, waiting_clients=0, faults=faults, duration_ms=duration_ms)
 
 
 def _with_groups(scenario: Scenario, groups: int) -> Scenario:

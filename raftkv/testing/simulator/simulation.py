@@ -47,6 +47,7 @@ from raftkv.testing.simulator.member import Observer, SimulatedMember
 from raftkv.testing.simulator.network import Network
 from raftkv.testing.simulator.pipeline_clients import PipelineClients
 from raftkv.testing.simulator.recovery import RecoveryProgress
+from raftkv.testing.simulator.replacements import Replacements
 from raftkv.testing.simulator.scenario import AUTO_FAULTS, Scenario, draw_scenario
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
@@ -83,10 +84,14 @@ class SimulationReport(msgspec.Struct, frozen=True):
     follower_commits: dict[str, int] = {}
     """A situation of follower_commits.py -> how often the run has reached it."""
 
+    replacements: dict[str, int] = {}
+    """The same for replacements.py."""
+
 
 class SimulatedGroup(msgspec.Struct):
     observed: ObservedCluster
     auto: AutoMembers
+    replacements: Replacements
     faults: Faults
     observers: list[Observer]
     verdict: VerdictCheck
@@ -144,21 +149,25 @@ class Simulation:
         founders = Membership.founding({member_id: f"member{member_id}:1" for member_id in ids[: scenario.members]})
         observed = ObservedCluster(founders, scenario, self.schedule)
         auto = AutoMembers(observed, self.random, partial(self._add_member, number))
-        faults = Faults(self.schedule, self.random, scenario, self.network, self.events, observed, auto)
+        replacements = Replacements(observed, self.random, self.network, partial(self._make_member, number))
+        faults = Faults(self.schedule, self.random, scenario, self.network, self.events, observed, auto, replacements)
         observers = [observed, *(kind(observed) for kind in ALL_INVARIANTS), auto]
         verdict = VerdictCheck(observed, self.network)
-        self.groups[number] = SimulatedGroup(observed, auto, faults, observers, verdict)
+        self.groups[number] = SimulatedGroup(observed, auto, replacements, faults, observers, verdict)
         for member_id in ids:
             self._make_member(number, member_id, founders)
 
     def _common_faults(self) -> Faults:
         """Return faults that choose among the members of all groups. Only a group changes its members or disks."""
-        of_one_group = ("change_members", "lose_data", *AUTO_FAULTS)
+        of_one_group = ("change_members", "lose_data", "replace_process", *AUTO_FAULTS)
         faults = {name: n for name, n in self.scenario.faults.items() if name not in of_one_group}
         scenario = msgspec.structs.replace(self.scenario, faults=faults)
         everybody = ObservedCluster(self.observed.founders, scenario, self.schedule)
         everybody.members = self.members
-        return Faults(self.schedule, self.random, scenario, self.network, self.events, everybody, self.auto)
+        first = self.groups[FIRST_GROUP]
+        return Faults(
+            self.schedule, self.random, scenario, self.network, self.events, everybody, first.auto, first.replacements
+        )
 
     def _make_member(self, number: int, member_id: int, founders: Membership) -> SimulatedMember:
         group = self.groups[number]
@@ -309,6 +318,7 @@ class Simulation:
             },
             dict(sum((workload.checks for workload in self.workloads), Counter[str]())),
             dict(self.follower_commits.cases),
+            dict(sum((group.replacements.cases for group in self.groups.values()), Counter[str]())),
         )
 
     # ---- parts of a run, for tests that direct a run themselves
