@@ -157,7 +157,31 @@ MUTANTS = {
         "0",
         directed.test_a_follower_that_lost_its_data_elects_no_leader_without_its_acknowledged_write,
     ),
+    "a probe omits the announced index": (
+        replication.look_for_lost_appends,
+        "_append_after(state, prev, [])",
+        "Append(state.term, prev, state.log.term(prev), state.log.commit, [])",
+        directed.test_a_probe_does_not_let_a_wiped_follower_catch_up,
+    ),
     # ---- reads
+    "a second new link forgets the first": (
+        follower_commit.on_link_reset,
+        "max(announcements.on_earlier_link,",
+        "max(0,",
+        directed.test_a_read_after_the_link_was_replaced_twice,
+    ),
+    "a round is content with any follower": (
+        follower_commit.is_settled,
+        "all(",
+        "not open_peers or any(",
+        directed.test_a_read_waits_for_each_follower_with_an_open_announcement,
+    ),
+    "held replies are counted by request": (
+        SpeculativeReads._answer,
+        "sum(request.admitted for request in confirmed)",
+        "len(confirmed)",
+        directed.test_speculative_reads_with_and_without_a_round_get_their_own_replies,
+    ),
     "a round waits for no follower": (follower_commit.is_settled, "have_answered and", "", AT_LEADER),
     "a round keeps its read index": (
         LeaderReads.settle,
