@@ -8,6 +8,7 @@ from typing import NamedTuple
 from tests.faults import failures, maintenance, resharding, rollback
 from tests.faults.testbed import Testbed
 from tests.faults.topology import Need
+from tests.faults.uneven_delays import uneven_delays
 from tests.faults.workloads.availability import NoErrors, Stable
 from tests.faults.workloads.bulk import Bulk
 from tests.faults.workloads.change_stream import ChangeStream
@@ -64,6 +65,7 @@ FAULTS = {
     "pause-and-lead": Fault(failures.pause_and_lead),
     "pause-across-failover": Fault(failures.pause_across_failover, Need.REPLICAS),
     "partition": Fault(failures.partition, Need.REPLICAS),
+    "uneven-delays": Fault(uneven_delays, Need.REPLICAS),
     "full-disk": Fault(failures.full_disk, Need.REPLICAS),
     "hung-disk": Fault(failures.hung_disk, Need.REPLICAS),
     "s3-outage": Fault(failures.s3_outage, Need.S3),

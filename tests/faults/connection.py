@@ -80,7 +80,7 @@ class Connection:
 
     def ask_all(self, pipeline: Sequence[Command]) -> list[Any]:
         """Return a reply or a `Failure` for each command."""
-        if self._client or self._connect():
+        if self.member not in self._bed.avoided and (self._client or self._connect()):
             replies = self._exchange(pipeline)
         else:
             self.hang_up()

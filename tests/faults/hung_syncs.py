@@ -6,6 +6,8 @@ from pathlib import Path
 
 from tests.integration.cluster import Member
 
+SLOW_SYNC_MS = 140
+
 _PROGRAM = """
 import os, runpy, threading, time
 
@@ -13,7 +15,7 @@ def hanging(call):
     def wait_and_call(*arguments):
         if os.path.exists(%r):
             threading.Event().wait()
-        time.sleep(%r)
+        time.sleep(%r if os.path.exists(%r) else %r)
         return call(*arguments)
     return wait_and_call
 
@@ -26,5 +28,10 @@ def switch_of(member: Member) -> Path:
     return member.directory / "syncs-hang"
 
 
+def slow_switch_of(member: Member) -> Path:
+    return member.directory / "syncs-are-slow"
+
+
 def make_hangable(member: Member, sync_ms: int = 0) -> None:
-    member._argv[1:3] = ["-c", _PROGRAM % (str(switch_of(member)), sync_ms / 1000)]
+    slow = SLOW_SYNC_MS / 1000, str(slow_switch_of(member))
+    member._argv[1:3] = ["-c", _PROGRAM % (str(switch_of(member)), *slow, sync_ms / 1000)]

@@ -38,7 +38,8 @@ def run(
     flags = [flag for workload in workloads for flag in workload.flags(seconds)]
     with Testbed(directory, topology, seed, requests) as bed:
         bed.extensions = [name for workload in workloads for name in workload.extensions]
-        bed.launch(flags, has_proxies="partition" in faults, may_hang="hung-disk" in faults)
+        is_uneven = "uneven-delays" in faults
+        bed.launch(flags, has_proxies=is_uneven or "partition" in faults, may_hang=is_uneven or "hung-disk" in faults)
         bed.is_upgrade = not {"upgrade", "rollback"}.isdisjoint(faults)
         for workload in workloads:
             workload.bed = bed

@@ -97,6 +97,16 @@ def test_the_conveyor_finds_the_bug(tmp_path, file, right, wrong, finding):
         run(tmp_path, [Conveyor()], Topology(shards=2, members=1, release=str(tmp_path / "copy")), [])
 
 
+def test_uneven_delays_show_a_read_that_misses_a_write_of_a_follower(tmp_path):
+    source = shutil.copytree(ROOT / "raftkv", tmp_path / "copy/raftkv") / "raft/follower_commit.py"
+    right = "return announced <= commit or"
+    assert right in source.read_text()
+    source.write_text(source.read_text().replace(right, "return True or"))
+    topology = Topology(trip_ms=2, release=str(tmp_path / "copy"))
+    with pytest.raises(AssertionError, match="linearizability"):
+        run(tmp_path, [parse_workload("counters:clients_each=8")], topology, ["uneven-delays"], seconds=15)
+
+
 def test_members_with_different_data_are_found(tmp_path):
     """No workload reads the function that differs."""
     release = copy_with_bug(tmp_path / "copy", b"return 1 end", b"return 2 end", when="'member3' in ' '.join(sys.argv)")

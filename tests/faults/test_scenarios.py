@@ -75,7 +75,7 @@ def test_pipelined_reads_across_zones_are_linearizable(tmp_path):
 
 @pytest.mark.long
 def test_writes_that_followers_commit_first_are_linearizable(tmp_path):
-    faults = ["kill", "pause", "partition", "transfer-leader", "hung-disk"]
+    faults = ["kill", "pause", "partition", "transfer-leader", "hung-disk", "uneven-delays"]
     counts = run(tmp_path, [Counters(clients_each=8)], Topology(trip_ms=20), faults, requests=100)
     assert counts[follower_commits.FIRST]
 

@@ -48,6 +48,9 @@ class Testbed(ExitStack):
         """The shard of the fault add-shard."""
 
         self.down: set[Member] = set()
+        self.avoided: set[Member] = set()
+        """Members that run, but get no requests."""
+
         self.stops: defaultdict[Member, list[Future[bool]]] = defaultdict(list)
         """For each time that a fault has ended a member's process: whether it has answered all that it executed."""
 

@@ -283,6 +283,9 @@ class Partitions:
         self.trip_ms = 0.0
         """How much longer a round trip between members takes, at least."""
 
+        self.late_ms: dict[tuple[int, int], float] = {}
+        """(sender, receiver) -> how much longer this direction takes than that."""
+
         self.observe: Callable[[int, int, Any], None] | None = None
         """Gets sender, receiver and each frame, just before it is passed on. Set it before the members start."""
 
@@ -351,20 +354,23 @@ class Partitions:
         """`members`: the incoming and the outgoing socket -> the member at its end. `first` has come in already."""
         incoming, outgoing = members
         parsers = {incoming: FrameParser(), outgoing: FrameParser()}
-        delayed = deque([(0.0, incoming, outgoing, first)])
+        delayed = {incoming: deque([(0.0, outgoing, first)]), outgoing: deque()}
         with selectors.DefaultSelector() as selector:
             selector.register(incoming, selectors.EVENT_READ, outgoing)
             selector.register(outgoing, selectors.EVENT_READ, incoming)
             while not self._stop.is_set():
-                while delayed and delayed[0][0] <= time.monotonic():
-                    _, source, target, data = delayed.popleft()
-                    if not data:
-                        return
-                    for frame in parsers[source].feed(data) if self.observe else ():
-                        self.observe(members[source], members[target], frame)
-                    target.sendall(data)
-                for key, _ in selector.select(timeout=delayed[0][0] - time.monotonic() if delayed else 0.1):
+                for source, queue in delayed.items():
+                    while queue and queue[0][0] <= time.monotonic():
+                        _, target, data = queue.popleft()
+                        if not data:
+                            return
+                        for frame in parsers[source].feed(data) if self.observe else ():
+                            self.observe(members[source], members[target], frame)
+                        target.sendall(data)
+                waits_s = (queue[0][0] - time.monotonic() for queue in delayed.values() if queue)
+                for key, _ in selector.select(timeout=min(waits_s, default=0.1)):
                     data = key.fileobj.recv(262144)  # type: ignore[union-attr]
-                    delayed.append((time.monotonic() + self.trip_ms / 2000, key.fileobj, key.data, data))
+                    delay_ms = self.trip_ms / 2 + self.late_ms.get((members[key.fileobj], members[key.data]), 0)
+                    delayed[key.fileobj].append((time.monotonic() + delay_ms / 1000, key.data, data))
                     if not data:
                         selector.unregister(key.fileobj)
