@@ -161,7 +161,7 @@ async def test_an_election_can_be_triggered_on_a_leader_and_on_a_follower(tmp_pa
 
         # Without the newest entry, the follower could not win the election.
         await let_run_until(
-            "the follower has all", lambda: servers[2].inspect()["last"] == servers[1].inspect()["last"] == 3
+            "the follower has all", lambda: servers[2].inspect()["last"] == servers[1].inspect()["last"] >= 4
         )
         await servers[2].trigger_election()
         await let_run_until("the follower leads", lambda: servers[2].role == "leader")
