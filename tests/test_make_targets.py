@@ -9,7 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.testing.simulator.scenario import BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS, WORKLOAD_SEEDS, draw_scenario
+from raftkv.testing.simulator.scenario import (
+    BACKLOG_SEEDS,
+    FOLLOWER_COMMIT_SEEDS,
+    REPLACEMENT_SEEDS,
+    WORKLOAD_SEEDS,
+    draw_scenario,
+)
 
 ROOT = Path(__file__).parents[1]
 MAKEFILE = (ROOT / "Makefile").read_text("utf-8")
@@ -69,6 +75,7 @@ def test_sim_long_has_sharded_clusters_by_default() -> None:
 
 def test_sim_long_draws_from_each_special_range_for_any_seed() -> None:
     mapped = re.findall(r"--seed \$\$\(\((\d+) \+ \$\(SEED\) % (\d+)\)\)", MAKEFILE)
-    for (first, count), seeds in zip(mapped, (WORKLOAD_SEEDS, BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS), strict=True):
+    ranges = WORKLOAD_SEEDS, BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS, REPLACEMENT_SEEDS
+    for (first, count), seeds in zip(mapped, ranges, strict=True):
         assert int(first) in seeds
         assert int(first) + int(count) in seeds
