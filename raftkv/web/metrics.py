@@ -14,8 +14,9 @@ from raftkv.commands.slots import count_slots
 from raftkv.frontend.cluster_view import peers
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.handlers.groups import present_move
-from raftkv.frontend.handlers.info import databases_of, fields_of, raftkv_version
+from raftkv.frontend.handlers.info import databases_of, fields_of
 from raftkv.machine.meter import EVENTS, Durations
+from raftkv.version import raftkv_version
 
 LIMITS_S: Final = (
     0.0001,

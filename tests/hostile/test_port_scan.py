@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.frontend.handlers.info import raftkv_version
+from raftkv.version import raftkv_version
 from tests.acl.compare_users import TABLE
 from tests.hostile.test_unauthenticated import CHALLENGE_BYTES, HELLO, KNOCK, NONCE, PROOF, message
 from tests.hostile.test_unauthenticated_tls import client_hello

@@ -14,6 +14,7 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, wait_until
 from tests.support.archives import values_in
 from tests.support.forked import run_raftkv
+from tests.support.releases import LAST_RELEASE
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -24,7 +25,7 @@ def waiting_calls(client) -> int:
     return sum(int(count) * (10 if name == b"staleness" else 1) for name, count in calls)
 
 
-@pytest.mark.parametrize("release", [None, "0.15.0"])
+@pytest.mark.parametrize("release", [None, LAST_RELEASE])
 def test_a_backup_at_the_leader_waits_for_the_acknowledged_write(tmp_path, release) -> None:
     file, passes, checkout = tmp_path / "backup.raftkv", threading.Event(), release and check_out(release)
     held_from = [math.inf]

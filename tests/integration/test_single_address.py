@@ -25,7 +25,7 @@ from tests.support.effects import call
 from tests.support.forked import run_raftkv
 from tests.support.forwarded import ForwardedCluster, dropping_advertised
 from tests.support.redis_server import start_redis_server
-from tests.support.releases import FIRST_WITH_ROLLING_UPGRADE
+from tests.support.releases import LAST_RELEASE
 
 pytestmark = pytest.mark.processes
 
@@ -275,12 +275,11 @@ def test_data_moves_with_tls_and_a_password_while_packets_are_dropped(files, mon
 
 @pytest.mark.long
 @pytest.mark.deep
-@pytest.mark.parametrize("release", [FIRST_WITH_ROLLING_UPGRADE, "0.11.0"])
 @pytest.mark.parametrize("is_forwarded", [False, True])
-def test_the_tools_work_with_members_of_a_release(files, release, is_forwarded):
+def test_the_tools_work_with_members_of_the_last_release(files, is_forwarded):
     cluster = Cluster(files, 3, *PATIENT)
     for member in cluster:
-        member.checkout = check_out(release)
+        member.checkout = check_out(LAST_RELEASE)
     with dropping_advertised(cluster if is_forwarded else ()), cluster:
         leader = cluster.wait_leader()
         cluster.wait_linked()

@@ -41,7 +41,6 @@ RELEASES = {
 """By version, oldest first. docs/reference/releases.md shows this table."""
 
 LAST_RELEASE = list(RELEASES)[-1]
-FIRST_WITH_ROLLING_UPGRADE = LAST_RELEASE
 
 
 def releases_since(first: str, marks=(), unmarked=(LAST_RELEASE,)) -> list:

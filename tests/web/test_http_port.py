@@ -391,7 +391,7 @@ def test_only_known_host_names_count() -> None:
     settings = Settings(http=HttpSettings(names="db.example, other"), client=ClientSettings(advertise="one.example:1"))
     for host in ("127.0.0.1:9001", "localhost", "[::1]:9001", "10.0.0.7", "DB.example:80", "other", "one.example"):
         assert is_own_name(host, settings), host
-    for host in ("", "evil.example", "localhost.evil.example", "db.example.evil:9001", ":9001"):
+    for host in ("", "evil.example", "localhost.evil.example", "db.example.evil:9001", ":9001", "[::1"):
         assert not is_own_name(host, settings), host
 
 
