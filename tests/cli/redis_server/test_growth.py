@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from raftkv.cli.commands import app
+from raftkv.commands.replies import OK
 from tests.support.command_line import CliRunner
 from tests.support.ports import free_ports
 from tests.support.raftkv_server import ServerProcess
@@ -93,3 +94,15 @@ def test_three_members_shrink_to_the_last_one(members):
     assert only.ask("incr visits") == 2
     stop(only)
     assert only.events("redis_file_written")
+
+
+def test_the_password_of_the_only_member_is_stored_when_others_join(members):
+    def stored(server):
+        return server.ask("auth given", "config get requirepass")[1]
+
+    first = members.start(1, "--requirepass", "given")
+    assert stored(first) == b"given"
+    second = members.start(2)
+    first.wait("the password is stored", lambda: stored(first).startswith(b"scrypt:"))
+    second.wait("the other member demands it", lambda: second.ask("auth given") == OK)
+    assert second.ask("get visits").text.startswith("NOAUTH")
