@@ -13,6 +13,7 @@ import pytest
 
 from raftkv.runtime.logs import library_log, open_log, set_level
 from raftkv.settings import LogSettings
+from raftkv.storage.files import Files
 
 
 class FullDisk(io.StringIO):
@@ -76,11 +77,25 @@ def test_a_member_in_another_program_uses_the_logger_raftkv(caplog: pytest.LogCa
     assert record.filename == "test_logs.py"
 
 
-@pytest.mark.internal_errors("Input/output error")
-@pytest.mark.parametrize(("number", "is_full"), [(errno.ENOSPC, True), (errno.EDQUOT, True), (errno.EIO, False)])
-def test_a_full_disk_gets_advice_instead_of_a_traceback(caplog, number, is_full):
+@pytest.mark.internal_errors("Input/output error|No space left")
+@pytest.mark.parametrize(
+    ("make_directory", "number", "is_full"),
+    [
+        (Files().make_directory, errno.ENOSPC, True),
+        (Files().make_directory, errno.EDQUOT, True),
+        (Files().make_directory, errno.EIO, False),
+        pytest.param(os.makedirs, errno.ENOSPC, False, id="a file of the user"),
+    ],
+)
+def test_a_full_disk_gets_advice_instead_of_a_traceback(caplog, monkeypatch, tmp_path, make_directory, number, is_full):
+    def fail(*_):
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "mkdir", fail)
+    with pytest.raises(OSError, match=os.strerror(number)) as raised:
+        make_directory(str(tmp_path / "new"))
     log = library_log(1)
-    log.machine_raised("RedisMachine", "snapshot", OSError(number, os.strerror(number)))
+    log.machine_raised("RedisMachine", "snapshot", raised.value)
     [record] = caplog.records
     assert os.strerror(number) in caplog.text
     assert ("to_do" in record.msg.fields, record.exc_info is None) == (is_full, is_full)
