@@ -104,6 +104,8 @@ def can_fork(env: Mapping[str, str]) -> bool:
     macOS has no SOCK_SEQPACKET, and its libraries are not safe in a fork."""
     if sys.platform != "linux":
         return False
+    if env.get("PYTHONHASHSEED") == "random":
+        return False
     return env.keys().isdisjoint({"LD_PRELOAD", "OPENSSL_CONF"}) and "coverage" not in sys.modules
 
 
@@ -185,8 +187,9 @@ def _run(request: dict[str, Any], output: int) -> None:
     os.dup2(output, 2)
     os.close(output)
     os.chdir(request["directory"])
+    hash_seed = os.environ["PYTHONHASHSEED"]  # with it, a member with user code does not restart itself
     os.environ.clear()
-    os.environ.update(request["env"])
+    os.environ.update(request["env"], PYTHONHASHSEED=hash_seed)
     sys.path += filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
     resource.setrlimit(resource.RLIMIT_NOFILE, request["open_files"])
     module, *arguments = request["argv"]

@@ -13,6 +13,7 @@ from typing import Final
 import trio
 
 from raftkv import config
+from raftkv.cli.hash_seed import fix_hash_seed
 from raftkv.cli.kubernetes.api import Api, open_directly
 from raftkv.client.status import MemberStatus, read_status
 from raftkv.datadir import auto_id
@@ -37,6 +38,7 @@ class Pod:
     def __init__(self) -> None:
         """Raises InvalidRequest outside a pod of the chart."""
         self.settings = settings = config.load(None, os.environ, {})
+        fix_hash_seed(lambda: settings)
         self.address, self.data_dir = settings.peer.advertise, settings.node.data_dir
         parts = _ADDRESS.fullmatch(self.address)
         if parts is None or settings.node.id != AUTO_ID:
