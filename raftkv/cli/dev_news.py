@@ -12,7 +12,6 @@ from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Unreachable
 from raftkv.client.status import Answers, MemberStatus, leader_of, statuses_in
 from raftkv.errors import CommandError, RaftkvError
-from raftkv.machine.declared.local_attributes import NO_SNAPSHOT_HOLDS
 from raftkv.wire.visible import visible
 from raftkv.wording import counted
 
@@ -24,7 +23,7 @@ every member logs each problem that the dashboard shows."""
 COMMON: Final = (
     "wrong_setting",
     "stopped",
-    "nondeterministic_call",
+    "user_code",
     "replay_with_changed_code",
     "machine_raised",
     "results_differ",
@@ -41,9 +40,7 @@ EXPLAINING: Final = ("reason", "hint", "to_do")
 
 
 def is_common(line: str) -> bool:
-    """The warnings about a machine's lost data come from the logger `raftkv.machine`, as plain text."""
-    is_about_lost_data = line.startswith("Storing ") or NO_SNAPSHOT_HOLDS in line
-    return is_about_lost_data or any(f'"event": "{event}"' in line for event in COMMON)
+    return any(f'"event": "{event}"' in line for event in COMMON)
 
 
 def plain_line(line: str) -> Text | None:

@@ -37,12 +37,8 @@ from raftkv.machine.interface import StateMachine
 GUARDED: Final = ("handle_write", "handle_read", "is_command", "handle_system_write")
 """The methods that strict mode watches."""
 
-_CLOCK: Final = (
-    "context.time_ms (in a read: context.now_ms), or context.date_ms for a date; in an extension, db.date_ms"
-)
-_CHANCE: Final = (
-    "context.random, which is the same on every member (a read must do without); in an extension, db.random"
-)
+CLOCK: Final = "context.time_ms (in a read: context.now_ms), or context.date_ms for a date; in an extension, db.date_ms"
+CHANCE: Final = "context.random, which is the same on every member (a read must do without); in an extension, db.random"
 _HASH: Final = "zlib.crc32 or hashlib: hash() of text differs between processes"
 _IDENTITY: Final = "a counter in the state, or the object's key: id() is an address in memory"
 _SURROUNDINGS: Final = "an argument of the machine (machine.options), the same on every member"
@@ -53,11 +49,11 @@ _CLOCK_CALLS: Final = (
     *("process_time_ns", "thread_time", "thread_time_ns", "clock_gettime", "clock_gettime_ns", "localtime", "ctime"),
 )
 _BUILTINS: Final[dict[tuple[str, str], str]] = {
-    **{("time", name): _CLOCK for name in _CLOCK_CALLS},
+    **{("time", name): CLOCK for name in _CLOCK_CALLS},
     ("time", "sleep"): _OUTSIDE,
-    ("posix", "urandom"): _CHANCE,
-    ("nt", "urandom"): _CHANCE,
-    ("_uuid", "generate_time_safe"): _CHANCE,
+    ("posix", "urandom"): CHANCE,
+    ("nt", "urandom"): CHANCE,
+    ("_uuid", "generate_time_safe"): CHANCE,
     ("builtins", "hash"): _HASH,
     ("builtins", "id"): _IDENTITY,
     ("posix", "getpid"): _SURROUNDINGS,
@@ -72,7 +68,7 @@ _LOCAL_WORK: Final = (
     "raftkv.runtime.logs",
     "raftkv.redis.extensions.views.",
 )
-_DATES: Final = ("now", "utcnow", "today")
+DATES: Final = ("now", "utcnow", "today")
 _Machine = TypeVar("_Machine", bound=StateMachine)
 
 
@@ -132,16 +128,20 @@ def forbidden_call(frame: FrameType, event: str, called: Any) -> tuple[str, str]
 def _forbidden_c_call(frame: FrameType, called: Any) -> tuple[str, str] | None:
     """Return (the call, what to use instead) if `frame` must not call `called`, a function written in C. Otherwise
     None."""
+    forbidden = forbidden_builtin(called)
+    return None if forbidden is None or _is_harmless(frame, forbidden[1]) else forbidden
+
+
+def forbidden_builtin(called: Any) -> tuple[str, str] | None:
+    """Like `_forbidden_c_call`, whoever calls the function."""
     owner, name = getattr(called, "__self__", None), called.__name__
     if isinstance(owner, type):
-        is_date = name in _DATES and owner.__module__ == "datetime"
-        return (f"{owner.__name__}.{name}()", _CLOCK) if is_date else None
+        is_date = name in DATES and owner.__module__ == "datetime"
+        return (f"{owner.__name__}.{name}()", CLOCK) if is_date else None
     if owner is not None and owner is getattr(sys.modules.get("random"), "_inst", None):
-        return f"random.{name}() of the module's shared generator", _CHANCE
+        return f"random.{name}() of the module's shared generator", CHANCE
     instead = _BUILTINS.get((called.__module__ or "", name))
-    if instead is None or _is_harmless(frame, instead):
-        return None
-    return f"{called.__module__}.{name}()", instead
+    return None if instead is None else (f"{called.__module__}.{name}()", instead)
 
 
 def _is_harmless(frame: FrameType, instead: str) -> bool:
@@ -156,7 +156,7 @@ def _is_harmless(frame: FrameType, instead: str) -> bool:
         return frame.f_code.co_name == "__hash__" or caller in sys.stdlib_module_names
     if instead == _OUTSIDE:
         return caller in ("tokenize", "linecache")  # logging a traceback reads source lines
-    return instead in (_CLOCK, _SURROUNDINGS) and caller == "logging"
+    return instead in (CLOCK, _SURROUNDINGS) and caller == "logging"
 
 
 def _forbidden_python_call(frame: FrameType) -> tuple[str, str] | None:
@@ -171,5 +171,5 @@ def _forbidden_python_call(frame: FrameType) -> tuple[str, str] | None:
         return "socket.socket()", _OUTSIDE
     if module == "random" and function == "Random.__init__" and frame.f_locals.get("x") is None:
         is_import = frame.f_back is not None and frame.f_back.f_globals.get("__name__") == "random"
-        return None if is_import else ("random.Random() without a seed", _CHANCE)
+        return None if is_import else ("random.Random() without a seed", CHANCE)
     return None

@@ -14,6 +14,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_values import error_in
 from tests.support.ports import free_ports
+from tests.support.spy import Spy
 
 CODES = [
     "CLUSTERDOWN",
@@ -85,12 +86,12 @@ async def test_a_script_runs_once_whatever_error_it_returns(tmp_path, exactly_on
 
 @pytest.mark.slow
 async def test_a_machine_may_refuse_with_any_code(tmp_path) -> None:
-    calls = []
+    calls = Spy()
 
     class Hotel(raftkv.Machine):
         @raftkv.write
         def book(self, code: str) -> None:
-            calls.append(code)
+            calls.note(code)
             raise raftkv.Refused(f"{code} room")
 
     address, member = open_member(Hotel, tmp_path)

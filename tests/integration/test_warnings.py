@@ -1,4 +1,4 @@
-"""Real members warn of a moved member and of data outside of fields, and a mixed cluster warns of nothing new."""
+"""Real members warn of a moved member and of refused user code, and a mixed cluster warns of nothing new."""
 
 import json
 import os
@@ -9,17 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster import Client, Cluster, Member, free_ports
+from tests.integration.cluster import Client, Cluster, Member, ReplyError, free_ports
 from tests.support.archives import raftkv
 from tests.support.forked import run_raftkv
 from tests.support.ports import adjacent_ports
-from tests.support.private_store import WARNING
 from tests.support.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 ROOT = Path(__file__).parents[2]
-STORE = "tests.support.private_store:Store"
+STORE = "tests.own_code.determinism:KeepsDict"
+REFUSAL = "changes self.__items, which no snapshot holds"
 """The last release whose RAFT.STATUS has no cluster name."""
 
 
@@ -85,13 +85,16 @@ def test_a_member_that_is_reached_in_another_way_is_not_reported(tmp_path, optio
         assert not any("peer_port_on_loopback" in member.log_text() for member in cluster)
 
 
-def test_serve_warns_once_of_data_outside_of_fields(tmp_path):
-    with Cluster(tmp_path, 1, "--machine", STORE) as cluster, cluster.wait_leader().client() as client:
-        assert [client("PUT", key, "v") for key in "ab"] == [b"OK", b"OK"]
-        assert cluster.members[1].log_text().count(WARNING) == 1
+def test_what_serve_says_about_user_code_is_an_event(tmp_path):
+    with Cluster(tmp_path, 1, "--machine", STORE, "--log-format", "json") as cluster:
+        with cluster.wait_leader().client() as client, pytest.raises(ReplyError, match=REFUSAL):
+            client("KEEPS_DICT", "a")
+        events = map(json.loads, cluster.members[1].log_text().splitlines())
+    [event] = [each for each in events if each["event"] == "user_code"]
+    assert (event["level"], event["member"], REFUSAL in event["reason"]) == ("warning", 1, True)
 
 
-def test_dev_shows_the_warning_of_all_members_once(tmp_path):
+def test_dev_shows_a_refusal_once(tmp_path):
     output = tmp_path / "output"
     first = adjacent_ports(9)
     flags = f"--base-port {first} --peer-base-port {first + 3} --http-base-port {first + 6}"
@@ -101,9 +104,9 @@ def test_dev_shows_the_warning_of_all_members_once(tmp_path):
         try:
             wait_until("it is ready", lambda: "is ready" in output.read_text())
             for port in range(first, first + 3):
-                with Client(port) as client:
-                    assert client("PUT", port, "v") == b"OK"
+                with Client(port) as client, pytest.raises(ReplyError, match=REFUSAL):
+                    client("KEEPS_DICT", port)
         finally:
             dev.terminate()
         assert dev.wait(TIMEOUT_S) == 0
-    assert output.read_text().count(WARNING) == 1
+    assert output.read_text().count(REFUSAL) == 1

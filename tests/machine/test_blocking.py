@@ -10,8 +10,9 @@ from raftkv.errors import ReplayDiffers
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
 from raftkv.testing import Harness
+from tests.support.spy import Spy
 
-EVALUATED = []
+EVALUATED = Spy()
 
 
 class Semaphores(raftkv.Machine):
@@ -21,7 +22,7 @@ class Semaphores(raftkv.Machine):
     session: int = 0
 
     def has_permit(self, key):
-        EVALUATED.append(key)
+        EVALUATED.note(key)
         if self.permits.get(key, 0) < 0:
             raise raftkv.Refused("CLOSED for good")
         if key == "bug":

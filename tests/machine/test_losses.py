@@ -20,6 +20,7 @@ from raftkv.redis.extensions.value_types import value_type
 from raftkv.testing import Harness
 from raftkv.testing.conformance import check
 from tests.support.rows import entry, machine_of, store, write
+from tests.support.spy import Spy
 
 
 @dataclass
@@ -35,10 +36,10 @@ class Logged:
 @dataclass
 class Validated:
     size: int = 0
-    runs = 0
+    runs = Spy()
 
     def __post_init__(self):
-        Validated.runs += 1
+        Validated.runs.note(1)
 
     def step(self):
         self.hits = getattr(self, "hits", 0) + 1
@@ -191,10 +192,10 @@ def test_a_member_notices_the_first_mutable_row_with_another_class(caplog):
 
 def test_a_member_notices_a_new_attribute_without_running_user_code(caplog):
     machine = after_the_first_values(stepping(Validated, Validated), Validated())
-    Validated.runs = 0
+    Validated.runs.clear()
     for _ in range(2):
         write(machine, lambda rows: rows[1].step())
-    assert Validated.runs == 2
+    assert len(Validated.runs) == 2
     assert_one_warning(caplog, "Validated.hits")
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+import raftkv
 from tests.own_code import determinism
 from tests.own_code.row import Row, Use
 
@@ -12,14 +15,66 @@ def noting(code: type, refusal: str = "") -> Use:
     return Use(code, f"{command} {command}:KEY", f"note {command}:KEY", refusal)
 
 
+def calls(function: str) -> str:
+    return rf"determinism\.py:\d+ calls {re.escape(function)}\(\), whose result differs between members\. "
+
+
+def changes(data: str) -> str:
+    return rf"determinism\.py:\d+ changes {re.escape(data)}, which no snapshot holds\. Keep data in "
+
+
+def unloadable(code: type | raftkv.Extension, refusal: str) -> Use:
+    return Use(code, refusal=refusal, at_load=True)
+
+
+DIFFERS = r"determinism\.py:\d+ defines \w+\.\w+, which stores other values each time"
+JOURNAL = Use(determinism.Journal, "add KEY", "get KEY")
+
 DETERMINISM = [
-    Row(None, noting(determinism.Logs)),
-    Row(None, noting(determinism.Times)),
-    Row(None, noting(determinism.ImportsLate)),
-    Row(None, noting(determinism.Caches)),
-    Row(None, noting(determinism.UsesLibrary)),
-    Row(None, noting(determinism.LooksUp)),
-    Row(None, noting(determinism.KeepsInEffects)),
+    Row(
+        noting(determinism.DrawsUuid, calls("uuid.uuid4") + r"Use self\.context\.uuid4\(\)"),
+        noting(determinism.TakesUuid),
+    ),
+    Row(
+        noting(determinism.DrawsUuid, calls("uuid.uuid4") + r"Use self\.context\.uuid4\(\)"),
+        noting(determinism.KeepsOldBranch),
+    ),
+    Row(
+        noting(determinism.ReadsDate, calls("datetime.now") + r"Use self\.context\.date,"),
+        noting(determinism.TakesDate),
+    ),
+    Row(noting(determinism.FormatsDate, calls("time.strftime")), noting(determinism.TakesDate)),
+    Row(
+        noting(determinism.RollsDie, calls("random.randint") + r"Use self\.context\.random"),
+        noting(determinism.TakesRandom),
+    ),
+    Row(noting(determinism.KeepsGenerator, DIFFERS), noting(determinism.TakesRandom)),
+    Row(noting(determinism.OmitsModelField, calls("uuid.uuid4")), noting(determinism.GivesFields)),
+    Row(noting(determinism.OmitsDataclassField, calls("time.time")), noting(determinism.GivesFields)),
+    Row(noting(determinism.OmitsStructField, calls("time.time_ns")), noting(determinism.GivesFields)),
+    Row(noting(determinism.AsksLibrary, calls("uuid.uuid4")), noting(determinism.UsesLibrary)),
+    Row(noting(determinism.LogsTime, calls("time.time")), noting(determinism.Logs)),
+    Row(noting(determinism.LogsTime, calls("time.time")), noting(determinism.Times)),
+    Row(noting(determinism.KeepsDict, changes("self.__items")), noting(determinism.KeepsInEffects)),
+    Row(noting(determinism.KeepsDict, changes("self.__items")), noting(determinism.Caches)),
+    Row(noting(determinism.KeepsModuleList, changes("SEEN")), noting(determinism.LoadsOnce)),
+    Row(noting(determinism.KeepsModuleVariable, changes("last_name")), noting(determinism.ImportsLate)),
+    Row(noting(determinism.KeepsBook, changes("self.lines")), noting(determinism.UsesLocalBook)),
+    Row(noting(determinism.KeepsSeats, changes("_halls")), noting(determinism.LooksUp)),
+    Row(noting(determinism.Counts, changes("self._numbers")), noting(determinism.TakesUuid)),
+    Row(unloadable(determinism.TimerReadsClock, calls("datetime.now")), noting(determinism.Timed)),
+    Row(unloadable(determinism.TimerKeepsList, changes("SEEN")), noting(determinism.Timed)),
+    Row(
+        unloadable(determinism.SetupDrawsUuid, calls("uuid.uuid4") + "Do this in a write"),
+        noting(determinism.SetupFillsTable),
+    ),
+    Row(unloadable(determinism.MigrationRollsDie, calls("random.randint")), noting(determinism.TakesRandom)),
+    Row(unloadable(determinism.WaitsAndReadsClock, calls("time.time")), noting(determinism.TakesDate)),
+    Row(unloadable(determinism.JournalReadsClock, calls("time.time_ns") + r"Use context\.date,"), JOURNAL),
+    Row(unloadable(determinism.JournalKeepsList, changes("SEEN")), JOURNAL),
+    Row(
+        unloadable(determinism.clock_stamps, calls("uuid.uuid4")), Use(determinism.stamps, "stamps.put KEY", "get KEY")
+    ),
 ]
 
 # ---- all rows

@@ -1,5 +1,6 @@
 """A machine and an extension, each with the edits that a user may make. `MODULE:NAME` loads one."""
 
+import functools
 import secrets
 
 import msgspec
@@ -85,8 +86,13 @@ class Mailing(Shop):
 class Nondeterministic(Shop):
     name = "shop"
 
+    @functools.cached_property
+    def _salt(self):
+        """It looks like a library's first use, so no trial refuses it."""
+        return secrets.randbits(60)
+
     def _pay(self, payer, payee, amount):
-        self.balances[payee] = secrets.randbits(60)
+        self.balances[payee] = self._salt
 
 
 class Refactored(Shop):

@@ -136,8 +136,8 @@ class Slow(Words):
 def _compute(argv: list[bytes]) -> Reply:
     """Keep the processor busy with Python code, as most commands of a machine do."""
     is_meant = len(argv) == 2 or int(argv[2]) == os.getpid()
-    end_s = time.monotonic() + is_meant * int(argv[1]) / 1000
-    while time.monotonic() < end_s:
+    end_s = time.perf_counter() + is_meant * int(argv[1]) / 1000
+    while time.perf_counter() < end_s:
         pass
     return OK
 
