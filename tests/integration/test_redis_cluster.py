@@ -100,7 +100,7 @@ def test_the_files_of_all_masters(nodes, cluster):
         master.ask("SAVE")
     files = [f"{master.ask('CONFIG', 'GET', 'dir')[1].decode()}/dump.rdb" for master in nodes[:3]]
     assert "those of a master are missing" in raftkv("import", *files[:2], *cluster.at)
-    assert "missing" not in raftkv("import", *files, *cluster.at)
+    assert "missing" not in raftkv("import", *files, "--replace", *cluster.at)
     assert_has_all(cluster.client)
     assert "only one running Redis" in raftkv("import", files[0], nodes[0].url, *cluster.at, code=2)
 

@@ -44,7 +44,7 @@ def test_definitions_survive_a_kill_a_backup_and_a_restore(tmp_path):
             wait_archived(member)
         told = run_raftkv("restore", backup, "--into", f":{first.port}", "--keys", "doc:*", "--replace")[1]
         assert "index definitions are not restored" in told
-    assert "index definitions are left out" in run_raftkv("export", tmp_path / "dump.rdb", "--backup", backup)[1]
+    assert "only raftkv-server loads the index" in run_raftkv("export", tmp_path / "dump.rdb", "--backup", backup)[1]
     for source in (backup, archive):
         with restored(tmp_path / f"from-{source.name}", source) as client:
             assert found(client) == KEYS

@@ -109,6 +109,8 @@ class Journal(Workload):
         bed, journal = self.bed, self._journal
         # Each point is the date of an entry, or a millisecond before one. There a wrong comparison shows.
         dates_ms = [bed.random.choice(journal[1:])[1] - number % 2 for number in range(self.restores)]
+        # The archive may end within the millisecond of the last entry, which a restore refuses.
+        dates_ms = [min(date_ms, journal[-1][1] - 1) for date_ms in dates_ms]
         model = {}
         done = 0
         for date_ms in sorted(dates_ms):
