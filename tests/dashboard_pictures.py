@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 PICTURES: Final = Path(__file__).parents[1] / "docs" / "pictures"
 BASE_PORT: Final = 7961
 PATIENCE_S: Final = 60
-LOADS: Final = (("set,get", 40_000, 10), ("hset,lpush", 30_000, 30), ("get", 200_000, 40), ("set", 20_000, 20))
+LOADS: Final = (("set,get", 300_000, 10), ("hset,lpush", 300_000, 30), ("get", 2_000_000, 40), ("set", 20_000, 20))
 """(commands, how many of each, clients) for redis-benchmark"""
 
 
