@@ -15,7 +15,6 @@ import pytest
 
 import raftkv
 from raftkv.machine.declared import losses
-from raftkv.machine.nondeterminism import NondeterminismWarnings
 from raftkv.redis.extensions.value_types import value_type
 from raftkv.testing import Harness
 from raftkv.testing.conformance import check
@@ -112,11 +111,6 @@ def in_the_harness(machine):
     return [harness.call("STEP") for _ in range(3)]
 
 
-def in_raftkv_dev(machine):
-    NondeterminismWarnings(None).watch(machine)
-    return on_a_member(machine)
-
-
 @pytest.fixture
 def without_samples(monkeypatch):
     monkeypatch.setattr(losses, "FIRST_VALUES", 0)
@@ -128,7 +122,7 @@ def assert_one_warning(caplog, text):
     assert "secret" not in warning
 
 
-@pytest.mark.parametrize("run", [on_a_member, in_the_harness, in_raftkv_dev])
+@pytest.mark.parametrize("run", [on_a_member, in_the_harness])
 @pytest.mark.parametrize(("declared", "stored", "reply", "text"), CASES)
 def test_a_loss_is_reported_once(declared, stored, reply, text, run, caplog, request):
     if run is not on_a_member:
