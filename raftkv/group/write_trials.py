@@ -31,13 +31,16 @@ CREDIT_MS: Final = 2000
 """A method may save up its part of this much time, for a burst of calls."""
 
 SAMPLE_MS_MIN: Final = 0.1
+QUICK_MS: Final = 5
+"""After a longer sample, a method skips one call for each millisecond. So a slow write is rarely executed twice, even
+if it is rarely called."""
+
 SLOW_NS: Final = 25_000_000
 """A sample executes a slower write only once."""
 
 
 class Sampling:
-    """When one method is tried next. Its samples also add at most a millisecond to its average call, however rarely a
-    slow write is called."""
+    """When one method is tried next."""
 
     def __init__(self) -> None:
         self._due_ms = float("-inf")
@@ -50,7 +53,7 @@ class Sampling:
     def on_sampled(self, now_ms: int, duration_ms: float, methods: int) -> None:
         pause_ms = max(duration_ms, SAMPLE_MS_MIN) * TIME_FACTOR * methods
         self._due_ms = max(self._due_ms, now_ms - CREDIT_MS) + pause_ms
-        self._calls_to_skip = int(duration_ms)
+        self._calls_to_skip = int(duration_ms) if duration_ms > QUICK_MS else 0
 
 
 class WriteTrials:

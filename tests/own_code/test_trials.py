@@ -26,6 +26,8 @@ from raftkv.settings import Settings
 from raftkv.testing import Harness
 from tests.own_code import determinism
 from tests.support.code_as_text import imported
+from tests.support.embedding import FAST
+from tests.support.waiting import let_run_until
 
 ROOT = Path(__file__).parents[2]
 
@@ -98,6 +100,24 @@ def test_a_repeat_in_a_session_gets_its_first_reply(doors):
 
 def test_a_command_that_violates_a_constraint_is_not_tried(doors):
     assert "times must be" in str(doors.connect().ask("repeat 4"))
+
+
+@pytest.mark.slow
+async def test_the_write_that_an_effect_returns_is_tried(tmp_path, caplog):
+    class Invites(Door):
+        @raftkv.write
+        def invite(self) -> None:
+            self.opened = 1
+            self.send()
+
+        @raftkv.effect(durable=True)
+        def send(self) -> raftkv.Then:
+            return raftkv.then(self.enter, "a")
+
+    async with raftkv.open_server(Invites, data=tmp_path, settings=FAST) as server:
+        await server.write("invite")
+        await let_run_until("it is refused", lambda: is_refusal(caplog.text))
+        assert await server.read("guest", "a") is None
 
 
 def test_a_refusal_is_logged_once(doors, caplog):
