@@ -329,3 +329,13 @@ def test_a_chart_goes_on_under_the_pointer(browser, leader) -> None:
     browser.wait("document.querySelector('#throughput .cursor') !== null")
     send_until(browser, leader, "GET a", f"{PEAK} >= 100")
     assert browser.run("document.querySelector('#throughput .cursor') !== null")
+
+
+def test_a_question_right_after_a_cancelled_one_gets_its_own_answer(browser, leader, follower) -> None:
+    watch(browser, leader)
+    ask, cancel = "#members button", "dialog [value=no]"
+    browser.run(f"{[ask, cancel, ask]}.forEach((each) => document.querySelector(each).click())")
+    browser.wait("document.getElementById('question').open")
+    wait_for_refreshes(browser, 0)
+    browser.run("document.getElementById('yes').click()")
+    browser.wait(f"{cell(follower)} === 'leader'")

@@ -71,17 +71,20 @@ async function whileDisabled(button, action) {
   }
 }
 
+let closing = null; // the promise of the dialog's close event, which comes a moment after it has closed
+
 // Returns whether the user has agreed.
 async function confirmed(title, text, yes) {
   const dialog = byId("question");
-  const closing = () => new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
-  while (dialog.open) await closing(); // the OK for an error must not answer another question
+  while (closing) await closing; // one answer must not count for two questions
   byId("title").textContent = title;
   byId("text").textContent = text;
   byId("yes").textContent = yes;
   dialog.returnValue = "no";
   dialog.showModal();
-  await closing();
+  closing = new Promise((resolve) => dialog.addEventListener("close", resolve, { once: true }));
+  await closing;
+  closing = null;
   return dialog.returnValue === "yes";
 }
 
