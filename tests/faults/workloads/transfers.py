@@ -80,15 +80,6 @@ class Transfers(Workload):
         with self.bed.admin() as client:
             client("MSET", *(word for account in ACCOUNTS for word in (account, FIRST_BALANCE)))
         self._first_ms = self._now_ms() + 1
-        if len(self.bed.shards) == 1:
-            self._save_accounts()
-
-    def _save_accounts(self):
-        """Without a leader, a backup has the state of any member. After a restart, that may be its last snapshot."""
-        self.bed.shards[0].wait_equal()
-        for member in self.bed.cluster:
-            with member.client(PATIENCE_S) as client:
-                client("SAVE")
 
     # ---- clients
 
