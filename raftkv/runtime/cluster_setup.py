@@ -29,6 +29,7 @@ from raftkv.runtime.joining import (
     ask_to_be_added,
     ask_to_join,
     blamed_on_settings,
+    check_own_address,
     cluster_id_at,
     peer_address,
 )
@@ -173,6 +174,7 @@ class UnassignedMember(SetupRequests):
             return await ask_to_join(settings, request.addresses, JOIN_S_MAX, self._log)
         if (group := settings.cluster.group) != FIRST_GROUP:
             raise NotDone(f"a cluster begins with group 1, and this member is for group {group}: use RAFT.CLUSTER JOIN")
+        check_own_address(settings, addresses_in(settings.cluster.join))
         return ClusterOrigin(clock.new_cluster_id(), {settings.node.id: peer_address(settings)})
 
 

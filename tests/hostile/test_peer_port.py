@@ -23,7 +23,7 @@ from raftkv.storage.directory import load_identity, owner_of
 from raftkv.storage.files import Files
 from raftkv.storage.interface import Write
 from raftkv.storage.wal import Wal
-from raftkv.wire.peer import Challenge, FrameParser, HelloReply, Knock, Proof, encode_frame
+from raftkv.wire.peer import PROTOCOL_VERSION, Challenge, FrameParser, HelloReply, Knock, Proof, encode_frame
 from tests.group.test_hostile_messages import MESSAGES
 from tests.integration.caller import Caller, hello, logged
 from tests.integration.cluster import Cluster, Member, wait_until
@@ -79,7 +79,8 @@ class Impostor:
         assert known is not None
         text = b"listener" + encode_frame(knock) + encode_frame(challenge)
         sock.sendall(encode_frame(Proof(known.prove(text))))
-        sock.sendall(encode_frame(HelloReply(False, "", self._id, 7, "127.0.0.1:1", removed=True, protocol=4)))
+        reply = HelloReply(False, "", self._id, 7, "127.0.0.1:1", removed=True, protocol=PROTOCOL_VERSION)
+        sock.sendall(encode_frame(reply))
         self.calls.release()
 
 
@@ -149,7 +150,8 @@ def without_first(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]
 def _send(cluster: Cluster, let_in: list[int], messages: list[raft.RaftMessage], number: int) -> None:
     member = cluster.members[number]
     with Caller(member) as caller:
-        reply = caller.say_hello(hello(cluster, 1))
+        instance = len(let_in) + 1  # a process that has offered an old data format is not let in again
+        reply = caller.say_hello(hello(cluster, 1, instance=instance))
         if reply.ok:  # otherwise the last connection has not ended yet
             let_in.append(number)
             caller.send(b"".join(map(encode_frame, messages)))

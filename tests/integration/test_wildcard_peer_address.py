@@ -31,14 +31,15 @@ def test_a_member_without_data_exits_and_names_the_setting(tmp_path, more):
 
 @pytest.mark.processes
 @pytest.mark.long
-def test_a_waiting_member_refuses_the_command(tmp_path):
+def test_a_waiting_member_refuses_both_commands(tmp_path):
     member = Member(2, *free_ports(2), tmp_path, ["--wait", "true", *flags(tmp_path)[:4]])
     member.start()
     try:
         wait_until("the member waits", member.has_begun)
         with member.client() as client:
-            with pytest.raises(ReplyError, match=r"peer\.advertise"):
-                client("RAFT.CLUSTER", "JOIN", ELSEWHERE)
+            for command in (["JOIN", ELSEWHERE], ["INIT"]):
+                with pytest.raises(ReplyError, match=r"peer\.advertise"):
+                    client("RAFT.CLUSTER", *command)
             assert client("PING") == b"PONG"
     finally:
         member.kill()

@@ -14,6 +14,7 @@ from raftkv import config
 from raftkv.datadir import auto_id, origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, NotDone, Removed
+from raftkv.machine.lineage import MINIMUM_BASE_VERSION
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime import auto_joining, cluster_setup, joining
@@ -234,7 +235,7 @@ async def test_a_member_without_the_list_of_groups_learns_that_its_group_was_rem
 @pytest.mark.long
 async def test_a_group_of_an_older_release_gets_no_link_to_an_upgraded_cluster(members, monkeypatch, caplog):
     async def is_upgraded():
-        return (await members.call("RAFT.STATUS")).get(b"cluster_version")
+        return (await members.call("RAFT.STATUS")).get(b"cluster_version") == RedisMachine.version
 
     async def leader():
         return {each[b"group"]: each[b"leader"] for each in await members.call("RAFT.GROUP", "LIST")}.get(3)
@@ -245,7 +246,7 @@ async def test_a_group_of_an_older_release_gets_no_link_to_an_upgraded_cluster(m
     async with first_group(members), members.open(2):
         await let_run_until("all groups are upgraded", is_upgraded)
         with monkeypatch.context() as patch:
-            patch.setattr(RedisMachine, "version", GROUPS_SINCE)
+            patch.setattr(RedisMachine, "version", MINIMUM_BASE_VERSION)
             async with members.open(3, cluster_group=3):
                 await let_run_until("it is refused or linked", is_decided)
                 assert await leader() is None
