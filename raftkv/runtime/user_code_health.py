@@ -48,7 +48,7 @@ class UserCodeHealth:
         timers = timers_of(self._replica.machine)
         return {
             "code_versions": self.code.versions,
-            "code_source_hash": self.code.source_hash,
+            "code_source_hash": self._replica.system_machine.code_hash(self.code),
             "migration_failure": self._replica.machine_config.migration_failure,
             "timer_stuck_seconds": 0 if self._missed_ms is None else (now_ms - self._missed_since_ms) // 1000,
             "timer_failing_name": printable(timers.failing.encode()) if timers else "",

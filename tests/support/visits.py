@@ -1,6 +1,8 @@
 """A `StateMachine` that relies on ExRaft's contract, and variants of it with one mistake each."""
 
 import hashlib
+import os
+from pathlib import Path
 
 import msgspec
 
@@ -58,3 +60,40 @@ class OneForEachEntry(Visits):
         self.last_index = context.index if count else self.last_index
         replies = super().handle_write(context, commands[:count]) + [DEFERRED] * (len(commands) - count)
         return replies if context.wants_replies else []
+
+
+class YieldsLiveState(Visits):
+    def snapshot(self):
+        for page in sorted(self.counts):
+            yield msgspec.msgpack.encode({page: self.counts[page]})
+
+
+class RestoreReturns(Visits):
+    def restore(self, slices):
+        return msgspec.msgpack.decode(b"".join(slices))
+
+
+class ReadAddsPage(Visits):
+    def count(self, page):
+        return self.counts.setdefault(page, 0)
+
+
+class KeepsFile(Visits):
+    """Has its state in the file $VISITS_FILE, and no snapshots."""
+
+    snapshot, restore = raftkv.StateMachine.snapshot, raftkv.StateMachine.restore
+
+    def init(self):
+        self.path = Path(os.environ["VISITS_FILE"])
+        self.counts = msgspec.msgpack.decode(self.path.read_bytes()) if self.path.exists() else {}
+
+    def handle_write(self, context, commands):
+        replies = super().handle_write(context, commands)
+        self.path.write_bytes(msgspec.msgpack.encode(self.counts))
+        return replies
+
+
+class EmptiesFile(KeepsFile):
+    def init(self):
+        super().init()
+        self.counts.clear()
