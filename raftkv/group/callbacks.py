@@ -18,8 +18,7 @@ from raftkv.commands.replies import Error
 from raftkv.errors import Fatal, MemberFailed
 from raftkv.group.part import Part, ReplicaContext
 from raftkv.machine.interface import StateMachine
-from raftkv.machine.return_values import call_for_change, warn_of_definition
-from raftkv.machine.return_values import internal_error as internal_error
+from raftkv.machine.return_values import call_for_change, internal_error, warn_of_definition
 from raftkv.machine.user_code import call_transition
 from raftkv.raft.state import Role
 

@@ -63,7 +63,6 @@ _BUILTINS: Final[dict[tuple[str, str], str]] = {
 """(module, function) of a function written in C -> what to use instead."""
 
 _LOCAL_WORK: Final = (
-    "raftkv.machine.declared.losses",
     "raftkv.machine.meter",
     "raftkv.runtime.logs",
     "raftkv.redis.extensions.views.",

@@ -24,7 +24,7 @@ def check_initial_state(member: Member) -> None:
     replica, data_dir = member.replica, member.settings.node.data_dir
     if replica.applied:  # a snapshot has replaced the state
         return
-    present, stored = fingerprint_of(replica.machine, replica.machine_view.options.checksum()), None
+    present, stored = fingerprint_of(replica.machine, replica.system_machine.options.checksum()), None
     with suppress(OSError, ValueError):
         stored = Files().read_json(data_dir, INITIAL, Fingerprint)
     if present is None or present == stored:

@@ -62,7 +62,6 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from raftkv.machine import declared
-from raftkv.machine.declared.losses import EveryValue
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
 from raftkv.redis.extensions.extension import Extension
@@ -134,7 +133,7 @@ def check(
     """
     if isinstance(factory, Extension):
         factory = ExtensionFactory(factory)
-    once, every_value = _OncePerBug(), EveryValue()
+    once = _OncePerBug()
     logger = logging.getLogger("raftkv.machine")
     logger.addFilter(once)
     try:
@@ -144,8 +143,7 @@ def check(
             log = with_plausible_calls(log, machine, seed)
         suite = ConformanceChecks(factory, log, seed)
         for each in track(suite.checks(strict=strict, processes=processes)):
-            with every_value.checked():
-                each()
+            each()
         if once.first:
             raise ContractBroken("a command raises only Refused", 0, once.first)
         if isinstance(factory, ExtensionFactory):

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from raftkv.machine.declared.giving_up import EffectLimits, FailedAttempts
-from raftkv.machine.declared.results import RETURN_THE_RESULT, ThenWatch, write_in
+from raftkv.machine.declared.results import ThenWatch, write_in
 from raftkv.machine.effect_copies import with_own_arguments
 from raftkv.machine.interface import Effect, StateMachine
 from raftkv.runtime.user_tasks import raise_interruptions, run_alone
@@ -24,7 +24,6 @@ class HarnessEffects:
         self._machine = machine
         self._limits = EffectLimits(machine, EffectSettings().timeout_ms)
         self._pending: deque[tuple[str, Effect, FailedAttempts]] = deque()
-        self._warned: set[str] = set()
 
     def add(self, effect_id: str, effect: Effect) -> None:
         self._pending.append((effect_id, with_own_arguments(effect), FailedAttempts()))
@@ -62,7 +61,6 @@ class HarnessEffects:
         then = ThenWatch()
         returned = self._machine.run_effect(with_own_arguments(effect), effect_id)
         argv = write_in(await returned if inspect.isawaitable(returned) else returned, effect)
-        if argv is None and then.was_called and effect.name not in self._warned:
-            self._warned.add(effect.name)
-            _log.warning("%s: %s", effect.name, RETURN_THE_RESULT)
+        if argv is None:
+            then.require_no_call()
         return argv

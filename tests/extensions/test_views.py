@@ -271,6 +271,13 @@ def test_a_user_needs_all_keys_of_the_prefix(cluster, rules, is_allowed):
     assert reply == [b"u:1"] if is_allowed else reply.text.startswith("NOPERM")
 
 
+@pytest.mark.parametrize(("keys", "is_allowed"), [("~*", True), ("~u:*", False)])
+def test_a_procedure_that_names_no_prefixes_needs_all_keys(cluster, monkeypatch, keys, is_allowed):
+    monkeypatch.setattr("raftkv.ClientHandle.check_prefixes", lambda *_: None)
+    reply = cluster.connect().pipeline(f"ACL SETUSER ann on nopass +@all {keys}", "AUTH ann x", FIND)[2]
+    assert reply == [b"u:1"] if is_allowed else reply.text.startswith("NOPERM")
+
+
 def test_calls_and_running_queries_follow_the_permissions(cluster):
     client, admin = cluster.connect(), cluster.connect()
     assert client.pipeline("ACL SETUSER ann on nopass +@all %R~*", "AUTH ann x") == [OK, OK]

@@ -1,14 +1,18 @@
 """Edits whose safety depends on the stored values: of enums, defaults, unused fields and empty Maps."""
 
+from dataclasses import dataclass
+
 import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.errors import ReplayDiffers, SchemaChanged
 from raftkv.group.system.machine import SystemMachine
+from raftkv.machine.declared.machine import executor_of
 from raftkv.testing import Harness
 from tests.group.test_schemas import ask, assert_equal_states, restart, running, save
 from tests.support.edited_rows import CLOCK, EFFECT, FORMS, NEXT_VERSION, NOTE, RETYPED, STATUS, extension, machine
 from tests.support.edited_schemas import Workload, edited, imported
+from tests.support.rows import machine_of, store
 
 pytestmark = pytest.mark.long
 
@@ -207,6 +211,21 @@ def test_only_an_empty_map_changes_its_type(source, upgrade):
         assert ask(cluster, 'ROW.PUT new {"size":1}') == OK
         restart(cluster, source)
         assert list(cluster.replicas[1].machine.rows) == ["new"]
+
+
+def test_the_first_row_with_an_undeclared_rename_names_the_field_and_the_remedy():
+    @dataclass
+    class Before:
+        cents: int
+
+    @dataclass
+    class After:
+        balance: int
+
+    edited = machine_of(After)
+    executor_of(edited).stored_form.follow(executor_of(machine_of(Before)).stored_form.next_schema(1))
+    with pytest.raises(SchemaChanged, match=r"cents.* a log entry stores a row in Shop\.rows.*raftkv\.renamed"):
+        store(edited, After(1))
 
 
 def test_a_row_that_arrives_before_the_record_stops_the_edited_member():

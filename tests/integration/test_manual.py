@@ -76,7 +76,9 @@ def test_the_first_session_of_the_readme(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("page", ["README.md", "docs/guides/state-machines.md", "docs/guides/callbacks.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", *(f"docs/guides/{name}.md" for name in ("state-machines", "callbacks", "coming-from-exraft"))]
+)
 def test_a_state_machine_and_its_session(page: str, tmp_path: Path) -> None:
     replay_machine_session(page, tmp_path, RAFTKV)
 

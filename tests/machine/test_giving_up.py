@@ -1,13 +1,13 @@
 """The options of `@effect` at import and in the harness, and the arguments that each attempt gets."""
 
 from dataclasses import dataclass
-from typing import Any
 
 import pytest
 import trio
 
 import raftkv
 from raftkv.errors import CommandError
+from raftkv.machine.declared.results import ResultNotRecorded
 from raftkv.machine.effect_copies import with_own_arguments
 from raftkv.testing import Harness
 
@@ -87,7 +87,7 @@ class Biller(raftkv.Machine):
         raise ConnectionError("with a secret")
 
     @raftkv.effect(durable=True, timeout_ms=1, max_attempts=2)
-    async def hang(self, invoice: Any) -> None:
+    async def hang(self, invoice: Invoice) -> None:
         self._sent.append(invoice)
         await trio.sleep_forever()
 
@@ -124,13 +124,13 @@ def test_timeouts_count_as_attempts(caplog):
     assert caplog.text.count("'hang' has failed") == 1
 
 
-def test_a_result_that_is_not_returned_causes_one_warning(caplog):
+def test_an_effect_that_does_not_return_its_result_fails_and_stays():
     harness = Harness(machine := Biller())
     harness.call("request", "forget")
-    harness.call("request", "forget")
-    assert harness.run_effects() == 2
+    for _ in range(2):
+        with pytest.raises(ResultNotRecorded, match="has not returned its value"):
+            harness.run_effects()
     assert not machine.refuses
-    assert caplog.text.count("forget: The effect has called raftkv.then") == 1
 
 
 def test_an_argument_that_cannot_be_copied_gets_its_stored_form():

@@ -1,4 +1,4 @@
-"""What storing a value drops causes one warning, and changes no result."""
+"""A write fails if storing its value would drop a part. Entries of earlier formats replay as they did."""
 
 import enum
 import re
@@ -8,18 +8,17 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from functools import cached_property
-from typing import TypedDict
+from typing import Any
 
 import msgspec
 import pytest
 
 import raftkv
-from raftkv.machine.declared import losses
-from raftkv.redis.extensions.value_types import value_type
+from raftkv.group.system.formats import FORMAT_0_16, FORMAT_0_17
+from raftkv.group.system.machine import SystemMachine
+from raftkv.group.system.machine_record import MachineRecord
 from raftkv.testing import Harness
-from raftkv.testing.conformance import check
-from tests.support.rows import entry, machine_of, store, write
-from tests.support.spy import Spy
+from tests.support.rows import entry, machine_of, store
 
 
 @dataclass
@@ -35,10 +34,9 @@ class Logged:
 @dataclass
 class Validated:
     size: int = 0
-    runs = Spy()
 
     def __post_init__(self):
-        Validated.runs.note(1)
+        assert self.size >= 0
 
     def step(self):
         self.hits = getattr(self, "hits", 0) + 1
@@ -79,60 +77,40 @@ class Item:
 
 
 @dataclass(frozen=True)
-class Book(Item):
+class Novel(Item):
     pages: int = 1
 
 
+class Book:
+    def __init__(self):
+        self.lines = []
+
+
+@dataclass
+class WithHelper:
+    def __post_init__(self):
+        self.book = Book()
+
+    def step(self):
+        self.book.lines.append("secret")
+        return len(self.book.lines)
+
+
 CASES = [
-    (Logged, Logged, 1, "drops the attribute Logged.history. Declare it as a field"),
-    (Validated, Validated, 1, "drops the attribute Validated.hits"),
-    (
-        Tally,
-        Tally,
-        5,
-        "turns the Counter in Tally.counts into a plain dict, and drops its behavior. Store a plain dict",
-    ),
-    (Account, Free, 10, "turns the Free into a plain Account"),
-    (Item, Book, False, "turns the Book into a plain Item, and drops its fields (pages)"),
+    (Logged, Logged, 1, "drop the attribute Logged.history. Declare it as a field"),
+    (Validated, Validated, 1, "drop the attribute Validated.hits"),
+    (WithHelper, WithHelper, 1, "drop the attribute WithHelper.book"),
+    (Account, Free, 10, "turn a Free into a plain Account, and drop its methods"),
+    (Item, Novel, False, "turn a Novel into a plain Item, and drop its pages"),
 ]
-"""The declared class, the stored one, the third reply, and the warning."""
+"""The declared class, the stored one, the third reply in an old entry, and the error."""
 
 
 def stepping(declared, stored):
     return machine_of(declared, step=raftkv.write(lambda self: self.rows.setdefault(1, stored()).step()))
 
 
-def on_a_member(machine):
-    return [machine.handle_write(entry(), [[b"step"]])[0] for _ in range(3)]
-
-
-def in_the_harness(machine):
-    harness = Harness(machine)
-    return [harness.call("STEP") for _ in range(3)]
-
-
-@pytest.fixture
-def without_samples(monkeypatch):
-    monkeypatch.setattr(losses, "FIRST_VALUES", 0)
-
-
-def assert_one_warning(caplog, text):
-    [warning] = caplog.messages
-    assert text in warning
-    assert "secret" not in warning
-
-
-@pytest.mark.parametrize("run", [on_a_member, in_the_harness])
-@pytest.mark.parametrize(("declared", "stored", "reply", "text"), CASES)
-def test_a_loss_is_reported_once(declared, stored, reply, text, run, caplog, request):
-    if run is not on_a_member:
-        request.getfixturevalue("without_samples")
-    assert run(stepping(declared, stored))[-1] == reply
-    assert_one_warning(caplog, f"Storing a value of rows {text}")
-
-
-@pytest.mark.parametrize(("declared", "stored", "reply", "text"), CASES)
-def test_an_extension_reports_it_too(declared, stored, reply, text, caplog, without_samples):
+def stepping_extension(declared, stored):
     extension = raftkv.Extension("own")
 
     @extension.type
@@ -142,115 +120,104 @@ def test_an_extension_reports_it_too(declared, stored, reply, text, caplog, with
     @extension.write
     def step(db: raftkv.DatabaseHandle, key: str) -> int:
         value = db.get(key, Value) or Value(stored())
+        db.put(key, value)
         result = value.row.step()
         db.put(key, value)
         return result
 
-    harness = Harness(extensions=[extension])
-    assert [harness.invoke(step, "key") for _ in range(3)][-1] == reply
-    assert_one_warning(caplog, text.partition(" into")[0])
+    return Harness(extensions=[extension])
 
 
-def test_an_extension_reports_an_unknown_key_of_a_typed_dict(caplog):
-    value = msgspec.defstruct("Value", [("sizes", TypedDict("Sizes", {"width": int}))])
-    value_type(value, "own.value", 1).to_chunks(value({"width": 1, "secret": 2}))
-    assert_one_warning(caplog, "drops keys of the dict in Value.sizes")
+@pytest.mark.parametrize(("declared", "stored", "reply", "text"), CASES)
+def test_a_loss_fails_the_write(declared, stored, reply, text):
+    machine = stepping(declared, stored)
+    with pytest.raises(TypeError, match=f"a value of rows: storing would {text}") as raised:
+        Harness(machine).call("STEP")
+    assert "secret" not in str(raised.value)
+    assert not machine.rows
+    with pytest.raises(TypeError, match=text):
+        stepping_extension(declared, stored).call("OWN.STEP", "key")
 
 
-def test_the_conformance_check_warns_and_passes(caplog, without_samples):
-    check(type(stepping(Logged, Logged)), entries=5, processes=0)
-    assert_one_warning(caplog, "Logged.history")
-
-
-@pytest.mark.parametrize(("declared", "stored"), [case[:2] for case in CASES])
-def test_the_check_changes_no_result(declared, stored, without_samples):
-    def results():
-        machine, context = stepping(declared, stored), entry()
-        return machine.handle_write(context, [[b"step"]] * 3), context.digests, [*machine.snapshot()]
-
-    unchecked = results()
-    with losses.EveryValue().checked():
-        assert results() == unchecked
-
-
-def after_the_first_values(machine, row):
-    for _ in range(losses.FIRST_VALUES + 1):
-        store(machine, row)
-    return machine
-
-
-def test_a_member_notices_the_first_mutable_row_with_another_class(caplog):
-    store(after_the_first_values(machine_of(Account), Account()), Free())
-    assert_one_warning(caplog, "Free")
-
-
-def test_a_member_notices_a_new_attribute_without_running_user_code(caplog):
-    machine = after_the_first_values(stepping(Validated, Validated), Validated())
-    Validated.runs.clear()
-    for _ in range(2):
-        write(machine, lambda rows: rows[1].step())
-    assert len(Validated.runs) == 2
-    assert_one_warning(caplog, "Validated.hits")
-
-
-def test_only_the_full_check_visits_all_items_of_a_large_value(caplog):
-    machine, row = machine_of(tuple[Item, ...]), (*[Item()] * losses.SAMPLE_ITEMS_MAX, Book())
-    store(machine, row)
-    assert not caplog.messages
-    with losses.EveryValue().checked():
-        store(machine, row)
-    assert_one_warning(caplog, "Book")
-
-
-def test_a_member_notices_a_subclass_at_the_end_of_a_long_mutable_row(caplog):
-    store(machine_of(list[Account]), [*[Account()] * losses.SAMPLE_ITEMS_MAX, Free()])
-    assert_one_warning(caplog, "Free")
-
-
-def test_a_member_goes_on_checking_a_sample(caplog):
-    machine = after_the_first_values(machine_of(Item), Item())
-    for _ in range(losses.SAMPLE_INTERVAL):
-        store(machine, Book())
-    assert_one_warning(caplog, "Book")
+@pytest.mark.parametrize("data_format", [FORMAT_0_16, FORMAT_0_17])
+@pytest.mark.parametrize(("declared", "stored", "reply", "text"), CASES)
+def test_only_an_entry_of_an_earlier_format_succeeds(declared, stored, reply, text, data_format):
+    system = SystemMachine(stepping(declared, stored))
+    system.apply_record(MachineRecord(1, 1, format=data_format))
+    assert (system.write_to_machine(entry(), [[b"step"]] * 3)[-1] == reply) == (data_format == FORMAT_0_16)
 
 
 @pytest.mark.parametrize(
     ("kind", "value", "text"),
     [
-        (dict[str, int], defaultdict(int), "defaultdict"),
-        (tuple[str, ...], {"secret"}, "store sorted() of it"),
-        (str, enum.StrEnum("Color", "secret").secret, "Color"),
-        (Item, {"name": "a", "secret": 1}, "no fields of Item"),
-        (float, 2**53 + 1, "changes the int"),
-        (datetime, datetime(2030, 1, 1, tzinfo=timezone(timedelta(hours=1))), "time zone"),
+        (tuple[Item, ...], (*[Item()] * 100, Novel()), "Novel"),
+        (list[Account], [*[Account()] * 100, Free()], "Free"),
+        (dict[str, Account], {"a": Free()}, "Free"),
+        (tuple[Account, Free], (Free(), Free()), "Free"),
+        (tuple[str, ...], {"secret"}, "Store sorted() of it"),
+        (Item, {"name": "a", "secret": 1}, "keys of a dict that Item does not keep"),
+        (float, 2**53 + 1, "round an int"),
     ],
 )
-def test_other_losses(kind, value, text, caplog):
-    assert not store(machine_of(kind), value).exceptions
-    assert_one_warning(caplog, text)
+def test_other_losses(kind, value, text):
+    [(_, error)] = store(machine_of(kind), value).exceptions
+    assert text in str(error)
 
 
-def test_plain_fields_and_durable_effects_are_checked(caplog):
+def test_a_plain_field_is_checked():
     class Shop(raftkv.Machine):
         last: Item | None = None
 
         @raftkv.write
         def step(self):
-            self.last = Book()
-            self.ship(Book())
+            self.last = Novel()
+
+    with pytest.raises(TypeError, match=r"Shop\.last: storing would turn a Novel"):
+        Harness(Shop).call("STEP")
+
+
+def shipping(annotation, argument):
+    class Shop(raftkv.Machine):
+        @raftkv.write
+        def step(self):
+            self.ship(argument)
 
         @raftkv.effect(durable=True)
-        def ship(self, item: Item):
+        def ship(self, item: annotation):
             pass
 
-    in_the_harness(Shop)
-    places = [each.partition(" turns the Book")[0] for each in caplog.messages]
-    assert places == ["Storing Shop.last", "Storing an argument of ship"]
+    return Harness(Shop)
+
+
+Color = enum.StrEnum("Color", "red")
+Size = enum.Enum("Size", "small")
+
+
+@pytest.mark.parametrize(
+    ("annotation", "argument", "text"),
+    [
+        (Item, Novel(), "turn a Novel into a plain Item"),
+        (Any, Decimal("1.5"), "turn a Decimal into a str. Annotate"),
+        (Any, [{"a": Size.small}], "turn a Size into"),
+        (Any, Tally(), "turn a Tally into a dict"),
+    ],
+)
+def test_a_durable_effect_must_get_the_same_from_every_leader(annotation, argument, text):
+    with pytest.raises(TypeError, match=f"an argument of ship: storing would {text}"):
+        shipping(annotation, argument).call("STEP")
+
+
+@pytest.mark.parametrize(
+    ("annotation", "argument"),
+    [(Decimal, Decimal("1.5")), (Size, Size.small), (set[str], {"a"}), (Tally, Tally()), (Any, (1, [Color.red]))],
+)
+def test_other_arguments_of_durable_effects_are_taken(annotation, argument):
+    assert shipping(annotation, argument).call("STEP") == b"OK"
 
 
 @dataclass
 class Derived:
-    names: list[str]
+    names: list[str] = field(default_factory=lambda: ["a"])
 
     def __post_init__(self):
         self.index, self.own, self.lock, self.item = set(self.names), self, threading.Lock(), Item()
@@ -260,11 +227,21 @@ class Derived:
     def size(self):
         return len(self.names)
 
+    def step(self):
+        self.names.append(f"name {len(self.names)}")
+        return self.size
 
-def test_derived_attributes_are_no_loss(caplog):
-    machine = machine_of(Derived, step=raftkv.write(lambda self: self.rows.setdefault(1, Derived(["a"])).size))
-    assert in_the_harness(machine) == [1, 1, 1]
-    assert not caplog.messages
+
+def test_derived_attributes_are_no_loss_even_if_they_are_out_of_date():
+    harness, extension = Harness(stepping(Derived, Derived)), stepping_extension(Derived, Derived)
+    assert [harness.call("STEP") for _ in range(3)] == [2, 3, 4]
+    assert [extension.call("OWN.STEP", "key") for _ in range(3)] == [2, 3, 4]
+
+
+def test_what_a_read_has_cached_in_a_frozen_row_changes_no_write():
+    row = Item()
+    object.__setattr__(row, "cached", 1)
+    assert not store(machine_of(tuple[Item, int]), (row, 1)).exceptions
 
 
 @pytest.mark.parametrize(
@@ -273,8 +250,12 @@ def test_derived_attributes_are_no_loss(caplog):
         (list[float], (1, float("nan"))),
         (tuple[Decimal, bytes, datetime], ["1.5", bytearray(b"a"), datetime(2030, 1, 1, tzinfo=UTC)]),
         (Item, {"name": "a"}),
+        (Tally, Tally(Counter("ab"))),
+        (dict[str, int], defaultdict(int)),
+        (str, Color.red),
+        (datetime, datetime(2030, 1, 1, tzinfo=timezone(timedelta(hours=1)))),
     ],
 )
-def test_getting_the_declared_type_is_no_loss(kind, value, caplog):
+def test_a_conversion_that_loses_no_data_succeeds(kind, value, caplog):
     assert not store(machine_of(kind), value).exceptions
     assert not caplog.messages

@@ -13,9 +13,10 @@ def taking(kind):
         def put(self, row: kind) -> None:
             pass
 
+    return Shop
 
-@pytest.mark.parametrize("declare", [machine_of, taking])
-def test_the_validator_of_a_pydantic_dataclass_causes_a_warning(declare, caplog):
+
+def test_the_validator_of_a_pydantic_dataclass_is_enforced(caplog):
     @pydantic.dataclasses.dataclass
     class Row:
         name: str
@@ -25,8 +26,11 @@ def test_the_validator_of_a_pydantic_dataclass_causes_a_warning(declare, caplog)
         def lowercase(cls, name):
             return name.lower()
 
-    declare(Row)
-    assert "the validator lowercase is not enforced" in caplog.text
+    machine_of(Row)
+    check = taking(Row).commands[b"put"].check_arguments
+    assert check([b"put", b'{"name": "ann"}']) is None
+    assert "would change it" in check([b"put", b'{"name": "Ann"}']).text
+    assert not caplog.messages
 
 
 @pytest.mark.parametrize("declare", [machine_of, taking])

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 
 import raftkv
-from tests.own_code import determinism
+from tests.own_code import determinism, storing
 from tests.own_code.row import Row, Use
+from tests.support import visits
 
 
 def noting(code: type, refusal: str = "") -> Use:
@@ -77,10 +78,37 @@ DETERMINISM = [
     ),
 ]
 
+# ---- what storing would drop, validation, and low-level machines
+
+
+def paying(command: str, refusal: str = "") -> Use:
+    name, _, prefix = command.partition(" ")
+    return Use(
+        storing.Payments,
+        f"{name} {prefix}{name.replace('_', ':')}:KEY",
+        f"paid {prefix}{name.replace('_', ':')}:KEY",
+        refusal,
+    )
+
+
+def visiting(code: type) -> Use:
+    return Use(code, "visit KEY", "count KEY")
+
+
+LOSS = "storing would|TypeError"
+STORING = [
+    Row(paying("store_subclass", LOSS), paying("store_card")),
+    Row(paying("store_attribute", LOSS), paying("store_field")),
+    Row(paying("charge_untyped", LOSS), paying("charge_typed")),
+    Row(paying("store_validated ../", "should match pattern"), paying("store_validated")),
+    Row(visiting(visits.YieldsLiveState), visiting(visits.Visits)),
+]
+
 # ---- all rows
 
 ROWS = [
     *DETERMINISM,
+    *STORING,
 ]
 
 USES = list(dict.fromkeys(use for row in ROWS for use in row if use is not None))

@@ -201,7 +201,7 @@ async def test_a_receiver_that_hangs_leaves_slots_to_the_others(autojump_clock, 
     await take(1)
     scene.add("healthy", 100)
     await take(1)
-    assert (begun.count("hangs"), scene.effects.stats.run) == (48, 100)
+    assert (begun.count("hangs"), scene.effects.stats.run) == (192, 100)
 
 
 @pytest.mark.slow

@@ -38,6 +38,7 @@ def drop(client: raftkv.ClientHandle, prefix: bytes, value: bytes | None = None)
     """Drops an index, after the keys with this value."""
     catalog = yield from client.catalog()
     if value is not None:
+        client.check_prefixes([prefix])
         shards = yield from client.query(prefix, catalog[prefix], value)
         yield from client.call("UNLINK", *(key for shard in shards for key in msgspec.msgpack.decode(shard)))
     yield from client.change_catalog(lambda entries: entries.pop(prefix))

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
+from raftkv.machine.declared.class_fields import annotations_in
 from raftkv.machine.declared.decimals import encode
-from raftkv.machine.declared.losses import WARNINGS_MAX
 from raftkv.machine.declared.pydantic_models import is_model, model_fields
 from raftkv.machine.declared.records import is_record
 from raftkv.machine.declared.standard_types import (
@@ -26,13 +26,16 @@ _LIKE_SCALARS: Final[tuple[Any, ...]] = (*SCALAR_TYPES, enum.Enum, bytearray, ms
 
 
 class RowCheck:
-    """The check of the classes and attributes in the rows of one Map.
+    """The check of the classes and attributes in the rows of one Map, whose values have the type `row_type`."""
 
-    on_unseen: called for each class, and each tolerated attribute, that no earlier row had. Storing may drop it.
-    """
+    def __init__(self, row_type: Any) -> None:
+        self.has_doubts = False
+        """Whether a row had a class or an attribute that storing may drop (`losses.py`). Its reader resets it."""
 
-    def __init__(self, on_unseen: Callable[[], None]) -> None:
-        self._on_unseen = on_unseen
+        declared = {each for each in annotations_in(row_type) if isinstance(each, type)}
+        self._certain = {list, tuple, dict, *(each for each in declared if declared.isdisjoint(each.__mro__[1:]))}
+        """A subclass of another declared class may stand in the place of that one."""
+
         self._parts_getter = cached_by_class(self._new_parts_getter)
 
     def check(self, value: Any, depth: int = 0) -> None:
@@ -46,9 +49,17 @@ class RowCheck:
                     self.check(each, depth + 1)
 
     def _new_parts_getter(self, cls: type) -> Callable[[Any], Collection[Any]]:
-        self._on_unseen()
         if issubclass(cls, _LIKE_SCALARS):
             return lambda _: ()
+        parts = self._parts_of(cls)
+
+        def doubted(value: Any) -> Collection[Any]:
+            self.has_doubts = True
+            return parts(value)
+
+        return parts if cls in self._certain else doubted
+
+    def _parts_of(self, cls: type) -> Callable[[Any], Collection[Any]]:
         if issubclass(cls, list | tuple):
             return lambda items: items
         if issubclass(cls, dict):
@@ -68,9 +79,7 @@ class RowCheck:
             if not known.issuperset(value.__dict__):
                 if not hasattr(cls, "__post_init__"):  # which may set its other attributes again
                     raise TypeError(f"{cls.__name__} has no field {min(vars(value).keys() - known)!r}")
-                if len(known) < WARNINGS_MAX:
-                    known.update(vars(value))
-                    self._on_unseen()
+                self.has_doubts = True
             return fields(value)
 
         return only_fields if cls.__dictoffset__ else fields

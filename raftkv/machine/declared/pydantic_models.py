@@ -1,5 +1,5 @@
 """All that raftkv knows about the models of Pydantic 2. It never imports Pydantic, and never runs its validation or
-serialization, whose results depend on its version."""
+serialization, whose results depend on its version. `validation.py` does, but outside of log entries."""
 
 from __future__ import annotations
 

@@ -15,11 +15,10 @@ from raftkv.machine.declared.signatures import SIGNATURE
 from raftkv.machine.declared.typed_calls import P, TypedCall
 from raftkv.machine.interface import Effect, StateMachine
 
-RETURN_THE_RESULT: Final = "The effect has called raftkv.then, but nothing was recorded. Return the value of one call"
-
 
 class ResultNotRecorded(Exception):
-    """The write that an effect has returned was refused, or has raised an exception."""
+    """The write that an effect has returned was refused, or has raised an exception. Or it has returned none,
+    although it has called `then`."""
 
 
 class ThenWatch:
@@ -28,6 +27,13 @@ class ThenWatch:
     def __init__(self) -> None:
         self.was_called = False
         _watch.set(self)
+
+    def require_no_call(self) -> None:
+        """For an effect that has returned no write. Raises ResultNotRecorded."""
+        if self.was_called:
+            raise ResultNotRecorded(
+                "the effect has called raftkv.then, but has not returned its value. Return that of one call"
+            )
 
 
 _watch: Final = ContextVar[ThenWatch | None]("raftkv.then", default=None)
@@ -44,8 +50,8 @@ def then(command: Callable[P, object], /, *arguments: P.args, **options: P.kwarg
     """Record the result of a durable effect: ``return raftkv.then(self.paid, number, receipt)``.
 
     `command` is a `@write` method. Every member executes it in the same step that completes the effect, so exactly
-    once. If it is refused or raises, the effect has failed, and runs again. Nothing happens unless the effect returns
-    this value.
+    once. If it is refused or raises, the effect has failed, and runs again. The same holds if the effect does not
+    return this value.
 
     Raises TypeError if the arguments do not fit, or if `command` is a read or a blocking command.
     """

@@ -11,7 +11,7 @@ from msgspec import inspect
 
 from raftkv.commands.refusals import Refused
 from raftkv.errors import ONE_MEMBER_ALONE
-from raftkv.machine.declared.losses import LossCheck
+from raftkv.machine.declared.losses import Earlier, require_whole
 from raftkv.machine.declared.mutable_values import RowCheck
 from raftkv.machine.declared.pydantic_models import is_model
 from raftkv.machine.declared.records import adapter_for, from_record, record_type
@@ -32,7 +32,9 @@ class ExtensionFailed(Exception):
 class ValueType(NamedTuple):
     """version: the newest version of the extension in which this class implements the type.
     subclass: the class that has replaced this one, if it is a subclass. It decodes the values instead.
-    depends_on_data: the class fits the recorded schemas only if `from_chunks` accepts all stored values."""
+    depends_on_data: the class fits the recorded schemas only if `from_chunks` accepts all stored values.
+    to_whole_chunks: like `to_chunks`, but raises TypeError if they would lack a part. None: the class encodes itself.
+    """
 
     name: str
     version: int
@@ -41,6 +43,7 @@ class ValueType(NamedTuple):
     subclass: type | None = None
     has_times: bool = False
     depends_on_data: bool = False
+    to_whole_chunks: Callable[[Any, Earlier], Iterable[bytes]] | None = None
 
 
 def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None = None) -> ValueType:
@@ -52,11 +55,10 @@ def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None =
         raise DeclarationError(f"{cls.__name__} needs both to_chunks and from_chunks, or neither")
     decode, info = _decoder(cls), stored_type(cls)
     codec, adapter = Codec([info], changed), adapter_for(cls, "value")
-    losses = LossCheck(f"a value of {name}")
     has_times = contains(record_type(cls, "value"), inspect.TimeType)
-    check_row = RowCheck(losses.check_next_values).check
+    check_row = RowCheck(record_type(cls, "value")).check
 
-    def to_chunks(value: Any) -> list[bytes]:
+    def to_chunks(value: Any, earlier: Earlier | None = None) -> list[bytes]:
         record = value if adapter is None else adapter.to_record(value)
         encoded = _encode(record)
         decoded = copy = decode(encoded)  # a field of the wrong type would make the key unreadable
@@ -65,8 +67,8 @@ def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None =
             if has_times:
                 check_offsets(record)
             copy = from_record(decoded)
-        if losses.is_due():
-            losses.compare(value, copy)
+        if earlier is not None:
+            require_whole(value, copy, f"a value of {name}", earlier)
         if codec.converts_writes:
             encoded = _encode(codec.stored(decoded if codec.converts_names else record))
         return [bytes(memoryview(encoded))]  # without the encoder's spare memory
@@ -77,7 +79,7 @@ def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None =
             encoded = _encode(codec.loaded(msgspec.msgpack.decode(encoded), info))
         return decode(encoded) if adapter is None else from_record(decode(encoded))
 
-    return ValueType(name, version, to_chunks, from_chunks, has_times=has_times)
+    return ValueType(name, version, to_chunks, from_chunks, has_times=has_times, to_whole_chunks=to_chunks)
 
 
 def stored_type(cls: type) -> inspect.Type:

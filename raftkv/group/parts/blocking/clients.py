@@ -37,12 +37,12 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import DIVERGED, NO_LEADER, OUTCOME_UNKNOWN, REMOVED, TIMED_OUT_UNKNOWN, Failure
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
-from raftkv.group.callbacks import internal_error
 from raftkv.group.events import ClientServed, WaitEnded, WaitLost
 from raftkv.group.forwarding.leader_sync import KnownLeader, LeaderSyncReceiver
 from raftkv.group.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.group.request import INTERNAL, ErrorResponder, Request, Submit, refusal_to_wait, waiting_bytes
 from raftkv.machine.interface import Waiter, waiting_of
+from raftkv.machine.return_values import internal_error
 from raftkv.wire.peer import NewWaiter, WaitReport, WaitsForgotten
 
 MEMBER_BYTES_MAX: Final = 64 * 1024 * 1024
