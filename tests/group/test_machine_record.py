@@ -9,7 +9,6 @@ import pytest
 import raftkv
 from raftkv.commands.replies import Error
 from raftkv.errors import Fatal
-from raftkv.group.replica import Replica
 from raftkv.machine.register import RegisterMachine
 from raftkv.redis.machine import RedisMachine
 from tests.support.cluster import Cluster
@@ -181,18 +180,6 @@ def test_state_that_the_constructor_makes_survives_a_change(machine, expected):
         assert ask(cluster, "SET c") == expected
 
 
-def test_options_are_logged_when_all_members_are_upgraded_and_hold_for_older_entries(monkeypatch):
-    monkeypatch.setattr(Replica.on_link_up, "__defaults__", (1, 8))
-    with started("Seats", "limit=10", voters=3) as cluster:
-        assert [ask(cluster, "BUY") for _ in range(8)] == [1] * 8
-        monkeypatch.undo()
-        restart(cluster, 2)
-        assert b"limit" not in log_bytes(cluster)
-        restart(cluster, 3)
-        restart(cluster, 3, machine_options="limit=2")
-        assert ask(cluster, "SEATS", at=3) == [8, 10, 10]
-
-
 @pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize("machine", ["Hits", "RelativeHits", "FixedHits"])
 def test_only_a_subclass_opens_the_data_of_a_subclass(machine, has_snapshot):
@@ -223,12 +210,3 @@ def test_a_log_is_not_replayed_with_another_number_of_databases():
         cluster.connect().pipeline("SELECT 9", "SET k v")
         with pytest.raises(Fatal, match=r"set redis\.databases to 16"):
             restart(cluster, 1, redis_databases="4")
-
-
-def test_a_new_leader_keeps_the_rules_of_its_oldest_members(monkeypatch):
-    """Its peers introduce themselves as `RelativeHits` does under 0.3.0."""
-    on_link_up = Replica.on_link_up
-    monkeypatch.setattr(Replica, "on_link_up", lambda self, peer, _: on_link_up(self, peer, 12, 8))
-    with started("RelativeHits", voters=3) as cluster:
-        assert ask(cluster, "HIT k") == 1
-        assert cluster.replayed(1).system_machine.version == 11

@@ -243,12 +243,13 @@ FACTORY = "tags: tuple[str, ...] = msgspec.field(default_factory=tuple)"
 @pytest.mark.parametrize(
     ("source", "schema", "change"),
     [
-        (machine(NOTE, FACTORY) + EFFECT, 227086652, 2322780484),
-        (extension(NOTE, FACTORY, STATUS, "day: datetime.date | None = None"), 1576024923, 1948829223),
+        (machine(NOTE, FACTORY) + EFFECT, 38154582, 2322780484),
+        (extension(NOTE, FACTORY, STATUS, "day: datetime.date | None = None"), 2632421049, 1948829223),
     ],
     ids=["machine", "extension"],
 )
-def test_the_checksums_that_release_0_6_0_computed(source, schema, change):
+def test_the_checksums_of_the_releases(source, schema, change):
+    """Every release since 0.6.0 computes this change digest, and 0.16.0 offers this schema."""
     module = imported(source)
     harness = Harness(module.Jobs) if hasattr(module, "Jobs") else Harness(extensions=[module.wallet])
     harness._write([[b"ROW.PUT", b"k", b'{"note":"x"}']], entry := harness._next_entry())

@@ -61,7 +61,7 @@ def ask(cluster, line, at=1):
 def save(cluster):
     cluster.does_jobs = True
     for member in cluster.replicas:
-        ask(cluster, "BGSAVE", member)
+        cluster.connect(at=member).post([b"RAFT.SNAPSHOT", b"NOW"])
     cluster.advance(1000, 50)
     cluster.does_jobs = False
     assert all(each.snapshots.newest for each in cluster.replicas.values())

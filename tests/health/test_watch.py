@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from raftkv.commands.failures import MEMORY_FULL
@@ -78,17 +76,11 @@ def test_a_dead_group_holds_up_a_move_and_an_acl_change(watched) -> None:
 
 
 @pytest.mark.long
-def test_a_silent_member_is_down_unless_its_release_sends_no_reports(watched) -> None:
+def test_a_silent_member_is_down(watched) -> None:
     watched.pass_seconds(1)
     del watched.watches[6]
     watched.pass_seconds(2 * LOOKS_MIN)
     assert watched.problems == [("member_down", 2)]
-    links, sent = watched.cluster.frontend.links, []
-    links.get, links.send_all = lambda _: SimpleNamespace(heard_ms=0, protocol=8), sent.extend
-    watched.cluster.link(1, 6)
-    watched.pass_seconds(1)
-    assert watched.problems == []
-    assert [peer for peer, message in sent if isinstance(message, HealthReport)] == [4, 5]
 
 
 @pytest.mark.long

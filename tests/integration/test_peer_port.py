@@ -139,7 +139,7 @@ def test_garbage(cluster: Cluster, undisturbed: None) -> None:
 @pytest.mark.parametrize(
     ("caller_id", "changes", "reason"),
     [
-        (1, {"protocol": 6}, f"protocol version 6, but this member speaks {PROTOCOL_VERSION}"),
+        (1, {"protocol": 6}, "member 1 runs a release before 0.16.0"),
         (
             1,
             {"protocol": PROTOCOL_VERSION + 3, "protocol_oldest": PROTOCOL_VERSION + 1},

@@ -137,7 +137,7 @@ def test_a_held_upgrade_can_be_rolled_back_after_a_failed_save(volume, lacks, en
     getattr(server, end)()
     assert volume.released_server(old).ready()("SAVE") == b"OK"
     assert volume.keys_of_redis() == {b"later"}
-    assert (volume / LAST_GOOD).exists()
+    assert not (volume / LAST_GOOD).exists()
 
 
 @pytest.mark.parametrize("rescue", ["save", "fetch", "stop"])
