@@ -2,8 +2,8 @@
 
     user app on #9f86d0... ~app:* resetchannels -@all +@read +@write
 
-Empty lines and lines that begin with # are ignored. The first member of a new cluster also reads this file when it
-starts, so that nobody can use the cluster before its users exist.
+Empty lines and lines that begin with # are ignored. A member also reads this file at each start, so that nobody can
+use a new cluster before its users exist, and so that edited lines take effect (`given_settings.py`).
 """
 
 from __future__ import annotations
