@@ -198,7 +198,7 @@ def test_after_a_new_password_subscribers_are_disconnected(make_cluster: Callabl
     for client, line in zip(clients, ("SUBSCRIBE a", "MONITOR", "BLPOP q 0", "PING"), strict=True):
         client.ask("AUTH secret")
         client.send(line.encode().split())
-    cluster.frontend.users.on_password_changed()
+    cluster.frontend.users.log_out({b"default"})
     assert [client.connection.closed for client in clients] == [True, True, True, False]
     assert clients[3].receive() == Simple("PONG")
     assert clients[3].ask("GET a") == Error("NOAUTH Authentication required.")

@@ -253,6 +253,31 @@ def test_a_client_of_a_member_that_does_not_know_the_password_yet_gets_nothing(s
     assert site.ask("a", "get secret") == b"1"
 
 
+@pytest.mark.parametrize("restarts", [True, False], ids=["down", "cut off"])
+@pytest.mark.parametrize(
+    ("user", "rules"), [("default", "resetpass >b"), ("ann", "resetpass >b"), ("ann", "off"), ("ann", ">b -flushall")]
+)
+def test_a_login_that_was_revoked_while_its_member_was_away_ends(site, user, rules, restarts):
+    site.start_all("a")
+    site.ask("a", "acl setuser ann on >a ~* +@all")
+    earlier = site.cluster.connect(at=site.second)
+    assert earlier.ask(f"auth {user} a") == OK
+    site.cluster.kill(site.third)
+    assert site.ask("a", f"acl setuser {user} {rules}") == OK
+    if restarts:
+        site.start(site.third, "a", settles=False)
+    else:
+        site.settle()
+    late = site.cluster.connect(at=site.third)
+    assert late.ask(f"auth {user} a") == OK
+    late.send([b"SET", b"k", b"1"])
+    site.cluster.cut_off_only(set())
+    site.settle()
+    is_still_valid = rules.startswith(">")
+    assert earlier.ask("get k") == (b"1" if is_still_valid else None)
+    assert (not late.connection.closed and late.connection.authenticated) == is_still_valid
+
+
 def test_the_password_of_another_user_is_not_shared(site):
     site.start(site.first, "a", client_user="joiner")
     assert site.logins(site.second) == ""
@@ -345,12 +370,29 @@ def test_a_new_member_brings_the_first_users_to_a_cluster_with_a_password(site):
     assert (site.accepted(), site.accepted("ann")) == ("a", "a")
 
 
-def test_a_user_goes_although_a_member_has_skipped_its_version(site):
-    site.start_all(users=[ADMIN])
-    site.start(site.first, users=[ADMIN, BOB])
-    site.start(site.second, users=[ADMIN, ANN])
-    site.start(site.first, users=[ADMIN, ANN])
-    assert [site.accepted(name) for name in ("ann", "bob")] == ["a", None]
+def test_a_version_that_a_member_has_skipped_leaves_nothing_behind(site):
+    site.start_all(users=[ADMIN, ANN])
+    site.start(site.first, users=[ADMIN, NEW_ANN, BOB])
+    for member in (site.second, site.first):
+        site.start(member, users=[ANN])
+    assert [site.accepted(name) for name in ("admin", "ann", "bob")] == [None, "a", None]
+
+
+def test_the_rest_of_a_rolling_restart_undoes_no_command_that_brings_users_back(site):
+    site.start_all(users=[ANN, BOB])
+    site.start(site.first, users=[NEW_ANN])
+    site.ask("", "acl setuser ann resetpass >a", "acl setuser bob on >a")
+    site.start_all(users=[NEW_ANN])
+    assert [site.accepted(name) for name in ("ann", "bob")] == ["a", "a"]
+
+
+def test_an_idle_cluster_logs_and_stores_nothing(site, monkeypatch):
+    for member, password, line in zip(site.members[-3:], CANDIDATES, (ANN, NEW_ANN, BOB), strict=True):
+        site.start(member, password, users=[line])
+    steps = []
+    monkeypatch.setattr("raftkv.runtime.given_settings.GivenSettings.step", steps.append)
+    site.settle()
+    assert steps == []
 
 
 @pytest.mark.parametrize("lines", [[], ["wrong"], [ADMIN]], ids=["empty", "wrong", "without default"])
