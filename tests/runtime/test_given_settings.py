@@ -1,6 +1,8 @@
 """The operator's last change holds, whether a file or a command has made it. tests/integration/test_passwords.py has
 real members."""
 
+from itertools import product
+
 import pytest
 
 from raftkv.commands.replies import OK, Simple
@@ -276,6 +278,27 @@ def test_a_login_that_was_revoked_while_its_member_was_away_ends(site, user, rul
     is_still_valid = rules.startswith(">")
     assert earlier.ask("get k") == (b"1" if is_still_valid else None)
     assert (not late.connection.closed and late.connection.authenticated) == is_still_valid
+
+
+def test_a_login_that_was_revoked_while_its_shard_was_cut_off_ends(make_cluster, tmp_path):
+    site = Site(make_cluster(voters=3), tmp_path, 2)
+    cluster, links = site.cluster, list(product((1, 2, 3), (4, 5, 6)))
+    site.ask("", "acl setuser ann on >a")
+    deliver = cluster.deliver
+    cluster.deliver = lambda sender, sends: deliver(sender, [s for s in sends if (s[0] > 3) == (sender > 3)])
+    for first, second in links:
+        cluster.replicas[first].on_link_down(second)
+        cluster.replicas[second].on_link_down(first)
+    site.ask("", "acl setuser ann resetpass >b", at=1)
+    site.settle()
+    late = cluster.connect(at=5)
+    assert late.ask("auth ann a") == OK
+    cluster.deliver = deliver
+    for link in links:
+        cluster.relink(*link)
+    site.settle()
+    assert site.accepted("ann") == "b"
+    assert late.connection.closed
 
 
 def test_the_password_of_another_user_is_not_shared(site):
