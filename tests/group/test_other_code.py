@@ -94,6 +94,8 @@ def test_an_option_that_no_write_uses_does_not(start):
 def test_the_first_member_with_the_new_code_lets_the_leader_answer(start):
     cluster = start()
     restart(cluster, 2, machine_options="currency=USD")
+    cluster.advance(1000)
+    assert [replica.group.doubts_state for replica in cluster.replicas.values()] == [False, True, False]
     assert (leader_of(cluster), cluster.connect(at=2).ask("PAY ann")) == (1, b"1 EUR")
 
 

@@ -8,7 +8,7 @@ import pytest
 from raftkv.testing.conformance import ConformanceFailed, check
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.support.forked import run_raftkv
-from tests.support.machine_forms import VALID, WRONG, NoSlices, RestoreAdds, WriteGenerator
+from tests.support.machine_forms import VALID, WRONG, NoSlices, RestoreAdds, RestoreReturnsState, WriteGenerator
 
 each_wrong_form = pytest.mark.parametrize("form", WRONG, ids=lambda form: form.machine.__name__)
 
@@ -112,7 +112,9 @@ def test_a_new_member_restarts_before_its_first_write(tmp_path):
 @pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.internal_errors("WrongReturnValue", "has no restore")
-@each_wrong_form
+@pytest.mark.parametrize(
+    "form", [each for each in WRONG if each.machine is not RestoreReturnsState], ids=lambda form: form.machine.__name__
+)
 def test_a_member_names_a_wrong_form_and_keeps_serving(form, tmp_path):
     with Cluster(tmp_path, 1, *flags_of(form.machine)) as cluster:
         member = cluster.wait_leader()
@@ -125,6 +127,19 @@ def test_a_member_names_a_wrong_form_and_keeps_serving(form, tmp_path):
         restart(cluster, kill)
         wait_until("the log names the callback", lambda: form.says in member.log_text())
         assert "member_failed" not in member.log_text()
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_a_restore_that_returns_the_state_stops_the_start(tmp_path):
+    with Cluster(tmp_path, 1, *flags_of(RestoreReturnsState)) as cluster:
+        member = cluster.wait_leader()
+        assert [ask(member, "ADD", "job"), ask(member, "SAVE")] == [b"OK"] * 2
+        member.kill()
+        member.start()
+        assert member.wait_exit(60) != 0
+        assert "restore() returned an object of type set" in member.log_text()
+        assert "let restore() replace the whole state" in member.log_text()
 
 
 @pytest.mark.processes
