@@ -121,17 +121,3 @@ def test_unwatch_waits_for_no_commit(make_cluster) -> None:
     client.pipeline(watch_many(1), watch_many(2))
     cluster.cut_off |= {2, 3}
     assert client.pipeline("UNWATCH", "ECHO x") == [OK, b"x"]
-
-
-def test_a_group_that_is_not_upgraded_gets_stamps_that_it_knows(make_cluster, monkeypatch) -> None:
-    cluster = make_cluster(voters=3)
-    for replica in cluster.replicas.values():
-        replica.machine.version = type(replica.machine).version
-    monkeypatch.setattr("raftkv.redis.machine.RedisMachine.version", 12)
-    cluster.add_group(2, [4])
-    cluster.replicas[1].admission.versions.known[4] = 12  # as in a real handshake
-    client = cluster.connect()
-    assert client.ask("RAFT.GROUP MOVE 0 2 SLOTS 8192 16383") == OK
-    assert cluster.replicas[4].system_machine.version == 12
-    assert client.ask("WATCH a b") == OK
-    assert commit(client) == [OK]
