@@ -21,8 +21,6 @@ from raftkv.commands.specs import Spec
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.lineage import Lineage
-from raftkv.machine.low_level import is_low_level
-from raftkv.machine.pipelined_reads import is_read
 
 START_MS: Final = 1_700_000_000_000
 ENTRY_COMMANDS_MAX: Final = 6
@@ -71,8 +69,6 @@ def make_log(
             log.append(LoggedCommands(time_ms, random.getrandbits(63), [], {}, sorted(random.sample(range(1, 6), 3))))
             continue
         commands = [_command(random, specs, time_ms, generator) for _ in range(random.randint(0, ENTRY_COMMANDS_MAX))]
-        if is_low_level(machine):  # its reads never reach `handle_write`
-            commands = [argv for argv in commands if not is_read(machine, argv)]
         databases = {position: 1 for position in range(len(commands)) if random.random() < 0.1}
         log.append(LoggedCommands(time_ms, random.getrandbits(63), commands, databases))
     return log if Lineage(machine).has_base else _upgrading(log, machine.version)

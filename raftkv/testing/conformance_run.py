@@ -22,6 +22,9 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.errors import NonDeterministic
 from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.interface import Context, StateMachine, as_state_machine
+from raftkv.machine.low_level import is_low_level
+from raftkv.machine.meter import Meter
+from raftkv.machine.pipelined_reads import execute_by_kind, is_read
 from raftkv.machine.return_values import WrongReturnValue, check_nothing_returned, checked_replies
 from raftkv.testing.conformance_log import LoggedCommands
 from raftkv.testing.failure import RuleBroken
@@ -119,8 +122,27 @@ def begin_entry(machine: StateMachine, entry: LoggedCommands, index: int, *, wan
 def call_write(machine: StateMachine, context: Context, commands: list[list[bytes]]) -> list[Reply]:
     """Call `handle_write` and check what must hold for every call. Raises ContractBroken."""
     with must_not_raise("every argv is answered", context.index, f"one of {commands}"):
-        replies = machine.handle_write(context, [list(argv) for argv in commands])
+        copies = [list(argv) for argv in commands]
+        if any(is_read(machine, argv) for argv in commands) and is_low_level(machine):
+            replies = _call_by_kind(machine, context, copies)
+        else:
+            replies = machine.handle_write(context, copies)
     return check_replies("handle_write", replies, commands, context.index) if context.wants_replies else []
+
+
+def _call_by_kind(machine: StateMachine, context: Context, commands: list[list[bytes]]) -> list[Reply]:
+    """Pass the reads to `handle_read`, as a member does, but raise what it would log."""
+
+    def on_raised(_work: str, error: Exception) -> None:
+        try:
+            raise error
+        finally:
+            del error  # its traceback has this frame, and the cycle would keep the machine's objects alive
+
+    meter = Meter()
+    meter.on_raised = on_raised
+    with right_form(context.index, "one reply for each command"):
+        return execute_by_kind(machine, meter, context, commands)
 
 
 def check_replies(callback: str, returned: object, commands: list[list[bytes]], index: int) -> list[Reply]:

@@ -11,7 +11,7 @@ from raftkv.machine.meter import Meter
 from raftkv.machine.pipelined_reads import execute_by_kind
 from raftkv.machine.return_values import snapshot_slices
 from raftkv.machine.user_code import UserCode
-from raftkv.testing.conformance_log import make_log
+from raftkv.testing.conformance_run import call_write
 from tests.support.previous_format import previous_format
 from tests.support.visits import RestoreReturns, Visits, YieldsLiveState
 
@@ -75,8 +75,9 @@ def test_an_entry_of_the_previous_format_replays_as_it_did(start):
 
 
 def test_the_conformance_check_passes_no_read_to_handle_write():
-    names = {argv[0].lower() for entry in make_log(Visits(), 1, 50) for argv in entry.commands if argv}
-    assert names & {b"visit", b"count"} == {b"visit"}
+    machine, context = Visits(), Context(index=1, term=1, time_ms=1, seed=1)
+    machine.init()
+    assert call_write(machine, context, [[b"VISIT", b"a"], [b"COUNT", b"a"]]) == [OK, 1]
 
 
 # ---- snapshots

@@ -168,6 +168,8 @@ class DigestsTheOrder(Table):
 
 
 class SlicesMoveOn(Table):
+    has_incremental_snapshots = True
+
     def snapshot(self) -> Iterator[bytes]:
         yield b""
         yield msgspec.msgpack.encode(self.state)
@@ -185,8 +187,9 @@ class RemembersReads(Table):
     last: bytes = b""
 
     def handle_read(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        replies = super().handle_read(context, commands)
         self.last = b"".join(commands[0])
-        return super().handle_read(context, commands)
+        return replies
 
     def read(self, name: str, argv: list[bytes]) -> Reply:
         return self.last if name == "writes" else super().read(name, argv)
