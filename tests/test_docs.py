@@ -35,7 +35,7 @@ BENCHMARKS = (
     service_tables,
     shard_table,
 )
-EXAMPLES = {"votes.py", "store.py", "compiled/NAME.pyx"}
+EXAMPLES = {"votes.py", "kv.py", "store.py", "compiled/NAME.pyx"}
 
 
 def page(name: str) -> str:

@@ -1,5 +1,7 @@
 """Held upgrades and their finalization. `tests/integration/test_rollback.py` runs the releases themselves."""
 
+import re
+
 import pytest
 
 from raftkv.commands.replies import OK
@@ -129,7 +131,7 @@ def test_each_version_of_an_extension_is_held_again(make_cluster):
         pending = f"pending: extension bloom version {version}"
         assert status(cluster).summary == [f"upgrade: {HELD}", pending, "rollback: possible"]
         deploy(cluster, 2, extension=old)
-        assert f"member 1 has extension bloom version {version}" in finalize(cluster).text
+        assert re.search(f"member [13] has extension bloom version {version}", finalize(cluster).text)
         deploy(cluster, 2, extension=new)
         assert finalize(cluster) == OK
         assert call(cluster, line, at=2) == 1

@@ -98,11 +98,11 @@ def test_a_failure_is_tried_again_only_when_all_members_have_restarted(start, ru
 def test_a_leader_with_a_correction_waits_until_all_members_have_it(start):
     cluster = start()
     cluster.deploy(BROKEN, 2, 3)
-    cluster.deploy(CORRECTED, 1)
+    cluster.deploy(CORRECTED, 1, 2)  # alone, member 1 would hand over to the majority
     cluster.lead(1)
     assert "different source code" in cluster.ask(1, "RAFT.UPGRADE FINALIZE").text
     assert cluster.totals() == {1}
-    cluster.deploy(CORRECTED, 2, 3)
+    cluster.deploy(CORRECTED, 3)
     assert cluster.totals() == {1001}
 
 
