@@ -166,7 +166,9 @@ redis.memory_percent_max: 50
 
 {{/* Only maxmemory evicts. An installation that has it keeps it, because CONFIG SET may have given it a policy. */}}
 {{- define "raftkv.needsMaxmemory" -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raftkv.release" .) }}
+{{- $name := include "raftkv.release" . }}
+{{- /* While the volumes are expanded, the pods have no StatefulSet. */}}
+{{- $live := or (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) (lookup "v1" "Pod" .Release.Namespace (print $name "-1")) }}
 {{- $hasIt := ternary (contains "RAFTKV_REDIS_MEMORY_BYTES_MAX" (toJson $live.spec)) .Release.IsUpgrade (not (empty $live)) }}
 {{- $evicts := ne (get (.Values.settings | default dict) "redis.eviction_policy" | default "noeviction") "noeviction" }}
 {{- if or $hasIt $evicts }}yes{{ end }}
