@@ -182,7 +182,7 @@ def test_the_remedy_of_a_row_that_arrives_during_a_change_of_its_type(tmp_path):
         cluster.restart(RETYPED, member)
         cluster.ask("ROW.PUT a {}")
         assert member.wait_exit(60) == 3
-        assert "start the previous code" in member.log_text()
+        assert "undo this edit" in member.log_text()
         cluster.start(member, machine())
         cluster.ask("ROW.PUT b {}")
         cluster.finish()

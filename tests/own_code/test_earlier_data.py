@@ -32,7 +32,7 @@ def assert_verified(cluster):
 
     def all_have_answered():
         status, output = run_raftkv("member", "verify", "--at", f":{leader.port}")
-        assert "differ" not in output
+        assert "do not have the same data" not in output
         return status == 0 and "busy" not in output
 
     wait_until("all members are compared", all_have_answered)
