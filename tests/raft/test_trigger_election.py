@@ -18,18 +18,18 @@ def led_by_1(count: int = 3) -> Cluster:
 
 
 def test_a_follower_that_hears_a_leader_becomes_candidate_in_the_next_term() -> None:
-    alone = Alone()
+    alone = Alone([1])
     alone.follows(2, 4)
     alone.cluster.trigger_election(1)
     assert (alone.node.role, alone.node.term, alone.node.vote, alone.node.leader_id) == (Role.CANDIDATE, 5, 1, None)
 
 
 def test_it_asks_for_votes_at_once_and_marks_the_requests_as_forced() -> None:
-    alone = Alone()
+    alone = Alone([1])
     alone.follows(2, 4)
     alone.sent()
     alone.cluster.trigger_election(1)
-    assert alone.sent() == [(2, VoteRequest(5, 0, 0, False, True)), (3, VoteRequest(5, 0, 0, False, True))]
+    assert alone.sent() == [(2, VoteRequest(5, 1, 1, False, True)), (3, VoteRequest(5, 1, 1, False, True))]
 
 
 def test_a_leader_gives_up_its_leadership_and_becomes_candidate_in_the_next_term() -> None:
@@ -65,11 +65,17 @@ def test_a_candidate_continues_its_election() -> None:
 
 
 def test_a_pre_candidate_becomes_candidate() -> None:
-    alone = Alone()
+    alone = Alone([1])
     alone.cluster.campaign(1)
     assert alone.node.role is Role.PRE_CANDIDATE
     alone.cluster.trigger_election(1)
-    assert (alone.node.role, alone.node.term) == (Role.CANDIDATE, 1)
+    assert (alone.node.role, alone.node.term) == (Role.CANDIDATE, 2)
+
+
+def test_a_member_without_data_does_not_vote_for_itself_before_a_pre_vote() -> None:
+    alone = Alone()
+    alone.cluster.trigger_election(1)
+    assert (alone.node.role, alone.node.term, alone.node.vote) == (Role.PRE_CANDIDATE, 0, 0)
 
 
 def test_a_voter_with_a_leader_votes_only_if_the_election_is_forced() -> None:
@@ -106,7 +112,7 @@ def test_a_forced_election_gives_nobody_a_second_vote() -> None:
 
 
 def test_the_candidates_own_vote_is_on_disk_before_it_asks_others() -> None:
-    alone = Alone()
+    alone = Alone([1])
     alone.follows(2, 4)
     alone.cluster.slow_disk(1)
     alone.sent()
