@@ -108,7 +108,8 @@ def left_over(member: Member) -> list[str]:
     """Return the files that should not be there when the member has nothing to do."""
     names = sorted(path.name for path in member.data.rglob("*") if path.is_file())
     snapshots, segments = ([name for name in names if name.endswith(end)] for end in (".snap", ".wal"))
-    known = {*snapshots, *segments, "LOCK", "IDENTITY", "CLUSTER", "APPLYING", "SETTINGS", "GIVEN", "TOKEN", "LANDMARKS"}
+    permanent = ("LOCK", "IDENTITY", "CLUSTER", "APPLYING", "SETTINGS", "GIVEN", "TOKEN", "LANDMARKS")
+    known = {*snapshots, *segments, *permanent}
     others = [name for name in names if name not in known]
     needless = segments[: -segments_needed(member)]
     return [*others[BLANKS_MAX:], *snapshots[SNAPSHOTS_MAX:], *needless]
