@@ -498,6 +498,9 @@ def test_the_outbox_is_still_full_after_a_restart_from_a_snapshot() -> None:
         def restore(self, slices: Iterator[bytes]) -> None:
             assert list(slices) == [b""]
 
+        def state_hash(self) -> bytes:
+            return b""
+
     member = Alone(Sliced(), outbox_max=1, snapshots=SnapshotSettings(log_entries_max=1))
     member.send(Kind.WRITE, [b"LATE", b"a"])
     member.tick_parts()
