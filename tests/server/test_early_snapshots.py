@@ -15,6 +15,8 @@ from tests.support.waiting import let_run_until
 
 NO_SNAPSHOTS = {"snapshot.stop_timeout_ms": 0, "snapshot.idle_bytes_max": 0}
 
+INCREMENTAL = {"total = 0": "total = 0\n    has_incremental_snapshots = True"}
+
 
 def serve(directory, source, settings=None):
     machine = imported(directory, source).Counter
@@ -35,7 +37,7 @@ async def test_an_edit_after_a_clean_stop_changes_only_later_writes(tmp_path, so
 
 
 async def test_a_stop_does_not_wait_for_an_outdated_snapshot(tmp_path):
-    endless_at_first = {
+    endless_at_first = INCREMENTAL | {
         "yield self.state_hash()": "yield (first := self.state_hash())\n        while first == b'1': yield b''"
     }
     async with serve(tmp_path, edited(LOW_LEVEL_COUNTER, endless_at_first), {"snapshot.idle_bytes_max": 0}) as server:
@@ -103,7 +105,7 @@ async def test_only_a_small_state_is_saved_when_writes_pause(tmp_path, monkeypat
     [
         ({"def restore": "def unused"}, 60_000, "has no snapshot() and restore()"),
         ({"yield self.state_hash()": "yield 1 / 0"}, 60_000, "it failed: division by zero"),
-        ({"yield self.state_hash()": "while True: yield b'0'"}, 20, "snapshot.stop_timeout_ms"),
+        (INCREMENTAL | {"yield self.state_hash()": "while True: yield b'0'"}, 20, "snapshot.stop_timeout_ms"),
     ],
 )
 @pytest.mark.internal_errors("ZeroDivisionError")
