@@ -24,6 +24,8 @@ def test_seed(monkeypatch, first, offset):
         Snapshots, "_on_taken", lambda self, info: (were_early.append(self._is_dispensable), on_taken(self, info))
     )
     run(first + offset)
+    if not were_early:  # a short run may take no snapshot at all
+        run(first + offset + 100)
     assert any(were_early)
 
 
