@@ -18,14 +18,22 @@ from typing import Final
 _LIBRARY_DIRECTORIES: Final = ("site-packages", "dist-packages")
 
 
+def package_of(module: object) -> str:
+    return str(module).partition(".")[0]
+
+
+def is_installed(path: str) -> bool:
+    return any(directory in path for directory in _LIBRARY_DIRECTORIES)
+
+
 def imported_sources(modules: Collection[str]) -> dict[str, str]:
     """Return name -> source of the modules that `modules` import."""
-    packages = {name.partition(".")[0] for name in modules}
+    packages = set(map(package_of, modules))
     sources, seen = {}, set(modules)
     pending = [each for name in modules for each in _imports_of(name)]
     while pending:
         name = pending.pop()
-        if name not in seen and _is_own(name.partition(".")[0], packages):
+        if name not in seen and _is_own(package_of(name), packages):
             seen.add(name)
             if source := _source_of(name):
                 sources[name] = source
@@ -39,7 +47,7 @@ def _is_own(package: str, own_packages: Collection[str]) -> bool:
     if package == "raftkv" or package in sys.stdlib_module_names or (spec := _spec_of(package)) is None:
         return False
     places = [spec.origin or "", *(spec.submodule_search_locations or ())]
-    return not any(directory in place for directory in _LIBRARY_DIRECTORIES for place in places)
+    return not any(map(is_installed, places))
 
 
 @cache
