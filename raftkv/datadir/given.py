@@ -20,7 +20,7 @@ class GivenRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     settings: name -> text of the cluster-wide settings that differ from their defaults, without the password.
     passwords: hashes of the password, or "" for none.
     users: the name and a digest of each user in `client.users_file`.
-    users_versions: the cluster's word for this content of the file, if it has been the newest one.
+    users_versions: the file's entry in the cluster's history, if it has been the newest one.
     is_restored: the data comes from a backup, and no member has started with it yet.
 
     A member may stop before it learns the outcome of a change. So until then, the lists have both the old and the new
