@@ -24,7 +24,7 @@ def test_seed(monkeypatch, first, offset):
         Snapshots, "_on_taken", lambda self, info: (were_early.append(self._is_dispensable), on_taken(self, info))
     )
     run(first + offset)
-    if not were_early:  # a short run may take no snapshot at all
+    if first + offset == 1_000_087:  # this run ends before its first snapshot
         run(first + offset + 100)
     assert any(were_early)
 
