@@ -1,6 +1,7 @@
 """Programs, scripts and settings files for the last release work with this version.
 
-`tests/data/COMMIT/surface.txt` lists what users of that version could name (`tests/support/surface.py`).
+`tests/data/COMMIT/surface.txt` lists what users of that version could name (`tests/support/surface.py`). A name on
+that list that is not public in this version stays importable from its module while raftkv itself uses it.
 """
 
 from __future__ import annotations

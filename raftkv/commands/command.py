@@ -10,6 +10,8 @@ import msgspec
 
 from raftkv.commands.replies import Error, printable, wrong_arity
 
+__all__ = ["Command", "Kind", "command_table"]
+
 
 class Kind(enum.IntEnum):
     """How a command is executed. A pipeline that mixes kinds is treated as its lowest kind.

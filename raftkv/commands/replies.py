@@ -24,6 +24,23 @@ from typing import Any, Final, Protocol, cast
 
 import msgspec
 
+__all__ = [
+    "NO_ANSWER",
+    "OK",
+    "ByProtocol",
+    "Error",
+    "LazyItems",
+    "MapReply",
+    "NullArray",
+    "Pairs",
+    "Reply",
+    "SetReply",
+    "Simple",
+    "Verbatim",
+    "unknown_command",
+    "wrong_arity",
+]
+
 
 class Simple(msgspec.Struct, frozen=True, gc=False):
     """A simple string, such as +OK."""
@@ -207,6 +224,7 @@ Reply = (
     | Push
     | Encoded
 )
+"""The type of all replies, for annotations."""
 
 
 def as_replies(items: list[bytes] | list[StreamEntry]) -> list[Reply]:

@@ -7,6 +7,8 @@ from typing import ClassVar, Final
 
 from raftkv.errors import Unsupported
 
+__all__ = ["Changes"]
+
 
 class EveryKey:
     """Contains every key. With it, a machine reports all changes."""
@@ -19,6 +21,8 @@ EVERY_KEY: Final = EveryKey()
 
 
 class Changes:
+    """Reports the changes of keys to the clients of this member. Its own state is not replicated."""
+
     reports_changes: ClassVar[bool] = False
     """Whether `report_changes` works. Clients can then use CLIENT TRACKING."""
 

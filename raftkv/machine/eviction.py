@@ -14,6 +14,8 @@ import msgspec
 
 from raftkv.settings import DEFAULTS
 
+__all__ = ["Deletion", "EvictionSettings", "Evictor"]
+
 KEPT_FREE: Final = 32
 """One part in this many of the memory for data is kept free, because memory is measured only ten times a second."""
 

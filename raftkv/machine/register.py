@@ -13,6 +13,8 @@ from raftkv.commands.command import Command, Kind, command_table
 from raftkv.commands.replies import OK, Reply, unknown_command, wrong_arity
 from raftkv.machine.interface import Context, ReadContext, StateMachine
 
+__all__ = ["RegisterMachine"]
+
 
 class RegisterMachine(StateMachine):
     """Hold one value: bytes, or None before the first SET."""

@@ -71,6 +71,8 @@ from raftkv.testing.conformance_log import CommandGenerator, make_log
 from raftkv.testing.conformance_run import ContractBroken, MachineFactory, new_machine
 from raftkv.testing.failure import RuleBroken
 
+__all__ = ["ConformanceFailed", "check"]
+
 ENTRIES: Final = 120
 """The default number of log entries."""
 

@@ -9,6 +9,8 @@ import pytest
 
 from raftkv.testing.cluster import EmbeddedCluster
 
+__all__ = ["raftkv_cluster"]
+
 
 @pytest.fixture
 def raftkv_cluster() -> Iterator[Callable[..., EmbeddedCluster]]:

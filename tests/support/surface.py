@@ -5,7 +5,7 @@
 makes the list for a checkout. `tests/test_released_surfaces.py` compares the list of the last release with this
 version.
 
-Names that begin with an underscore are not in the list. Nor are modules that users do not need to import.
+Its Python names are those of `PUBLIC_MODULES` and `PUBLIC_MEMBERS`, from which `docs/python_api.py` writes their pages.
 """
 
 from __future__ import annotations
@@ -22,28 +22,51 @@ import urllib.request
 from collections.abc import Iterator
 from functools import cache, partial
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from tests.support.ports import free_ports
+
+PUBLIC_MODULES = {
+    "raftkv": "the client library, embedding, extensions, and state machines",
+    "raftkv.errors": "all exceptions",
+    "raftkv.config": "reading settings",
+    "raftkv.commands.command": "the commands of a `StateMachine`",
+    "raftkv.commands.replies": "their replies",
+    "raftkv.machine.interface": "the contract of a `StateMachine`",
+    "raftkv.machine.waiting": "its blocking commands",
+    "raftkv.machine.changes": "its invalidations and keyspace notifications",
+    "raftkv.machine.eviction": "its eviction",
+    "raftkv.machine.register": "the smallest example of one",
+    "raftkv.redis.machine": "wrapping or subclassing the Redis machine",
+    "raftkv.testing": "tests of your own code",
+    "raftkv.testing.fixtures": "pytest",
+    "raftkv.testing.conformance": "finding nondeterminism in a state machine or an extension",
+}
+"""Module -> what it is for. The names in its `__all__` are public."""
+
+PUBLIC_MEMBERS = {
+    "StateMachine": "init is_command handle_write handle_read handle_system_write transition terminate"
+    " name version commands replicated_options state_hash digests snapshot restore has_incremental_snapshots"
+    " run_effect deadline_ms waiting_part changes_part may_grow checks_memory checks_memory_since evictor info",
+    "Context": "index term time_ms date_ms members databases session version waiters memory_is_full"
+    " has_automatic_limit wants_replies date random uuid4 add_effect record_change publish contain serve still_waiting"
+    " removed note_change",
+    "Command": "name arity kind handler flags keys since group summary complexity categories arguments subcommands"
+    " version new_options later_options wait_ms check_arguments takes chosen",
+    "Changes": "reports_changes report_changes report_events",
+    "Map": "between with_prefix clear",
+    "RedisMachine": "name",
+}
+"""Class that also has members for raftkv itself -> its public ones, in the order of the manual."""
 
 WHOLE_MODULES = (
     *("raftkv.errors", "raftkv.testing.conformance"),
     *(f"raftkv.commands.{name}" for name in ("command", "numbers", "refusals", "replies")),
     *(f"raftkv.machine.{name}" for name in ("changes", "digests", "eviction", "interface", "register", "waiting")),
 )
-"""Modules for hand-written state machines and for tests."""
-
-OTHER_MODULES = (
-    *("raftkv.client.client", "raftkv.client.sync", "raftkv.server.embed", "raftkv.server.handle"),
-    *(f"raftkv.machine.declared.{name}" for name in ("decorators", "machine", "signatures", "state")),
-)
-"""Users may have imported the names of `raftkv` from here."""
-
 REDIS_MACHINE = "raftkv.redis.machine"
-"""The module of `RedisMachine`, which a state machine may hold or derive from."""
 
-MADE_BY_RAFTKV = ("Batch", "Client", "EmbeddedServer", "Map", "SyncClient")
+MADE_BY_RAFTKV = ("Client", "EmbeddedServer", "Map", "SyncClient")
 """Classes that users do not call."""
 
 
@@ -55,43 +78,31 @@ def surface() -> list[str]:
 # ---- Python
 
 
+def public_names() -> Iterator[tuple[str, str]]:
+    """Yield (module, name). A name that two modules export comes twice."""
+    for module in PUBLIC_MODULES:
+        yield from ((module, name) for name in importlib.import_module(module).__all__)
+
+
+def is_public_member(owner: str, name: str) -> bool:
+    return owner not in PUBLIC_MEMBERS or name in PUBLIC_MEMBERS[owner].split()
+
+
 def python_names() -> Iterator[str]:
-    import raftkv
-
-    exported = {id(getattr(raftkv, name)): f"raftkv.{name}" for name in raftkv.__all__}
-    for name in raftkv.__all__:
-        yield from described(f"raftkv.{name}", getattr(raftkv, name))
-    yield from described("raftkv.config.load", importlib.import_module("raftkv.config").load)
-    testing = importlib.import_module("raftkv.testing")
-    for name in testing.__all__:
-        yield from described(f"raftkv.testing.{name}", getattr(testing, name))
-    for name in (*WHOLE_MODULES, *OTHER_MODULES, REDIS_MACHINE):
-        module = importlib.import_module(name)
-        for each in defined_in(module):
-            value = getattr(module, each)
-            if id(value) in exported:
-                yield f"python {name}.{each} is {exported[id(value)]}"
-            elif name in WHOLE_MODULES or each == "RedisMachine":
-                yield from described(f"{name}.{each}", value)
-
-
-def defined_in(module: ModuleType) -> Iterator[str]:
-    for node in ast.parse(inspect.getsource(module)).body:
-        if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
-            names = [node.name]
-        elif isinstance(node, ast.Assign | ast.AnnAssign):
-            targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-            names = [each.id for target in targets for each in ast.walk(target) if isinstance(each, ast.Name)]
-        else:
-            names = []
-        yield from (name for name in names if not name.startswith("_"))
+    paths: dict[int, str] = {}
+    for module, name in public_names():
+        path, value = f"{module}.{name}", getattr(importlib.import_module(module), name)
+        first = paths.setdefault(id(value), path)
+        yield from described(path, value) if first == path else [f"python {path} is {first}"]
 
 
 def described(path: str, value: Any) -> Iterator[str]:
     yield f"python {path}" + ("" if path.endswith(MADE_BY_RAFTKV) else signature(value))
     if isinstance(value, type):
         for name in attributes(value):
-            yield f"python {path}.{name}{signature(inspect.getattr_static(value, name, None))}"
+            owners = [each.__name__ for each in value.__mro__ if name in attributes(each)]
+            if is_public_member(owners[-1], name):
+                yield f"python {path}.{name}{signature(inspect.getattr_static(value, name, None))}"
 
 
 def signature(value: Any) -> str:
