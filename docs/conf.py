@@ -59,7 +59,7 @@ def complete_page(_app: Sphinx, name: str, source: list[str]) -> None:
     if name == root_doc:
         text += navigation(text)
     elif name == "docs/decisions/README":
-        text += toctree(["0*"], ":glob:")
+        text += toctree(["*"], ":glob:")
     elif name == "docs/reference/python-api":
         text += toctree(["python-api/*"], ":glob:")
     source[0] = text

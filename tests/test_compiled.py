@@ -11,7 +11,6 @@ import subprocess
 import sys
 from collections.abc import Callable
 from math import inf, nan
-from pathlib import Path
 from types import MethodType, SimpleNamespace
 from typing import Any
 
@@ -35,13 +34,14 @@ from raftkv.redis.types.string import rope
 from raftkv.redis.used_keys import COUNTED
 from raftkv.testing.simulator.simulation import run as simulate
 from raftkv.wire.resp_encode import encode
+from tests.integration.site import Section
 from tests.redis_machine.casework import START_MS, context
 from tests.support.handler_tables import READ_HANDLERS, SILENT_HANDLERS, WRITE_HANDLERS
 
 pytestmark = pytest.mark.slow
 
-DECISION = Path(__file__).parents[1] / "docs" / "decisions" / "0031-compiled-functions.md"
-NAMES = set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\| (.*?) \|", DECISION.read_text()))))
+DECISION = Section("decisions/performance.md#Native functions").text
+NAMES = set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\| (.*?) \|", DECISION))))
 """The first column of the table that says who needs each native version. A new one needs a line there."""
 
 

@@ -137,8 +137,8 @@ def test_the_generated_references_are_current() -> None:
 
 
 def test_the_index_has_all_decisions() -> None:
-    listed = set(re.findall(r"\]\((\d{4}-[\w-]+\.md)\)", page("decisions/README.md")))
-    assert listed == {path.name for path in ROOT.glob("docs/decisions/0*.md")}
+    listed = set(re.findall(r"\]\(([\w-]+\.md)\)", page("decisions/README.md")))
+    assert listed == {path.name for path in ROOT.glob("docs/decisions/*.md")} - {"README.md"}
 
 
 def test_the_page_about_the_protocol_has_all_messages() -> None:

@@ -6,7 +6,7 @@ A transaction enters the log as one internal EXEC. The machine gets its commands
     handle_write    ADD a   ADD b, GET b          ADD c
 
 That call names no blocked clients, because the machine would serve them in the middle of the transaction.
-See docs/decisions/0088-transactions-on-any-machine.md.
+See docs/decisions/state-machines.md#transactions.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The share is `redis.memory_percent_max`. The first leader of a cluster logs it, so an existing cluster has none until an
 operator sets it. This limit refuses commands that need memory, and never evicts. See
-docs/decisions/0081-memory-bounds.md.
+docs/decisions/members.md#the-automatic-memory-limit.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@
 5. It finishes the entries and cross-shard commits that it has begun for other members.
 6. It waits until the replies have arrived and the last plain effects have ended, and logs what it gave up.
 
-A step without work takes no time. See docs/decisions/0094-clean-stops.md.
+A step without work takes no time. See docs/decisions/members.md#clean-stops.
 """
 
 from __future__ import annotations

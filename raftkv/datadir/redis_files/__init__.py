@@ -1,4 +1,4 @@
-"""Redis's RDB and append-only files beside a member's directory. See docs/decisions/0103-replacing-redis.md.
+"""Redis's RDB and append-only files beside a member's directory (docs/decisions/reads-and-writes.md#replacing-redis).
 
 rules.py      what a start does with each file. No I/O
 record.py     the files that the member has imported or written, with their checksums

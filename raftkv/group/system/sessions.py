@@ -25,7 +25,7 @@ id. All of this is in the log's order and in snapshots. So it holds on every mem
 more commands than that in flight therefore always gets the reply.
 
 **Why nobody uses the session of another client.** Nobody can guess its id. All members make the same ids from a counter
-and a secret key (docs/decisions/0034-secret-session-numbers.md).
+and a secret key (docs/decisions/members.md#session-ids).
 
 Only the time of entries ends sessions, before anything else in the entry is done. So a session in the table is alive on
 every member.

@@ -8,7 +8,7 @@ access. So commands pay nothing for this. If the condition is false, its queue s
     a plain field, or an option            `self.is_open`
 
 A condition that reads the time, the context, or a local object, whose changes nobody reports, never sleeps.
-The notes only save work. They are not replicated (docs/decisions/0071-blocking-commands.md).
+The notes only save work. They are not replicated (docs/decisions/state-machines.md#blocking-commands).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 msgspec defines their forms, so these depend neither on the locale nor on the version of Python. An enum stands for its
 value. The others are text: RFC 3339 for dates and times, and ISO 8601 for durations.
-See docs/decisions/0009-two-ways-to-declare.md.
+See docs/decisions/state-machines.md#two-apis.
 """
 
 from __future__ import annotations

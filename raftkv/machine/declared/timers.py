@@ -1,7 +1,7 @@
 """Timers of a `Machine`. A timer is a row in a Map of deadlines, so snapshots, rollbacks and migrations need nothing
 more. Only the index by time is added, which is in no snapshot or checksum.
 
-See docs/decisions/0099-timers-and-results.md.
+See docs/decisions/state-machines.md#timers-and-results.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Refuses user code that would make members differ, or lose data at a restart. No check runs inside a log entry, so
-none can change an entry's result (docs/decisions/0106-refusing-nondeterminism.md).
+none can change an entry's result (docs/decisions/state-machines.md#determinism-checks).
 
 mistakes.py       what is forbidden, and the messages
 own_code.py       tells the user's modules from libraries

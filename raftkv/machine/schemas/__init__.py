@@ -1,4 +1,4 @@
-"""Schemas of user code: what it stores, and which edits keep that data intact (docs/decisions/0069-schemas.md).
+"""Schemas of user code: what it stores, and which edits keep it intact (docs/decisions/state-machines.md#schemas).
 
 declarations.py  `raftkv.renamed` and `raftkv.removed`
 schema.py        what the machine record holds

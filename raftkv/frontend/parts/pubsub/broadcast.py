@@ -7,7 +7,7 @@ it has.
 
 **Every message goes to every member**, whether it has subscribers or not. So a message that is published after a
 SUBSCRIBE was answered always arrives, at whatever members this happens. If members sent messages only where they know
-subscribers, SUBSCRIBE would have to wait until all members have heard of it (decision 0025). But if a message has no
+subscribers, SUBSCRIBE would have to wait until all members have heard of it. But if a message has no
 known subscriber elsewhere, it is in no hurry, and waits for others until the next tick.
 
 Apart from this, the numbers of subscribers are only for the replies to PUBLISH and PUBSUB. A member tells the numbers

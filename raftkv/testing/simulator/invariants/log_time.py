@@ -1,7 +1,7 @@
 """The time in the log never goes back, whatever the members' clocks do and whoever leads.
 
-This rule is raftkv's own (docs/decisions/0017-two-times.md); the paper has no such sentence. Keys expire by the log's
-time, so an expired key never comes back.
+This rule is raftkv's own (docs/decisions/reads-and-writes.md#time-in-the-log); the paper does not have it.
+Keys expire by the log's time, so an expired key never comes back.
 """
 
 from __future__ import annotations
