@@ -115,7 +115,7 @@ def _extension_commands() -> list[str]:
         "",
         "## JSON and search",
         "",
-        "[Their reference](json-and-search.md) lists options and differences.",
+        "[Their reference](../guides/json-and-search.md) lists options and differences.",
         "",
     ]
     for extension in default_extensions():

@@ -1,4 +1,4 @@
-"""The JSON.* commands (docs/reference/json-and-search.md).
+"""The JSON.* commands (docs/guides/json-and-search.md).
 
 commands.py     the extension: arguments and replies
 editing.py      changes to a decoded document
