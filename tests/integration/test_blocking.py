@@ -68,6 +68,6 @@ def test_clients_at_all_members_are_served_as_by_a_redis_server(cluster: Cluster
 
 
 def test_the_program_of_the_documentation_works(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    [program] = re.findall(r"```python\n(.*?)```", Path("docs/guides/queues.md").read_text("utf-8"), re.DOTALL)
+    [program, _] = re.findall(r"```python\n(.*?)```", Path("docs/guides/queues.md").read_text("utf-8"), re.DOTALL)
     exec(program.replace("7001", str(next(iter(cluster)).port)), {})
     assert capsys.readouterr().out == "done: first\ndone: second\ndone: third\n"
