@@ -25,6 +25,10 @@ RAFTKV = (sys.executable, "-m", "raftkv")
 STEP = re.compile(r"^\$ (?P<command>.+)\n(?P<output>(?:(?!\$ |```).*\n)*)", re.MULTILINE)
 """A command after a prompt, and its output."""
 
+README = (ROOT / "README.md").read_text("utf-8")
+TUTORIAL = (ROOT / "docs/guides/state-machines.md").read_text("utf-8")
+CALLBACKS, EXRAFT = (ROOT / "docs/guides/callbacks.md").read_text("utf-8").split("\n## Coming from ExRaft\n")
+
 
 @contextmanager
 def dev_cluster(directory: Path, machine: str, raftkv: Sequence[str]) -> Iterator[int]:
@@ -57,13 +61,13 @@ def replay(text: str, first_port: int, raftkv: Sequence[str]) -> None:
 
 
 def replay_first_session(directory: Path, raftkv: Sequence[str]) -> None:
-    before_the_machine = (ROOT / "README.md").read_text("utf-8").partition("```python\n")[0]
+    before_the_machine = README.partition("```python\n")[0]
     with dev_cluster(directory, "redis", raftkv) as port:
         replay(before_the_machine, port, raftkv)
 
 
 def replay_machine_session(page: str, directory: Path, raftkv: Sequence[str]) -> None:
-    from_the_machine = (ROOT / page).read_text("utf-8").partition("```python\n")[2]
+    from_the_machine = page.partition("```python\n")[2]
     source, _, text = from_the_machine.partition("```")
     module, name = re.findall(r"raftkv dev --machine (\w+):(\w+)", text)[0]
     (directory / f"{module}.py").write_text(source, "utf-8")
@@ -77,7 +81,7 @@ def test_the_first_session_of_the_readme(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "page", ["README.md", *(f"docs/guides/{name}.md" for name in ("state-machines", "callbacks", "coming-from-exraft"))]
+    "page", [README, TUTORIAL, CALLBACKS, EXRAFT], ids=["readme", "tutorial", "callbacks", "exraft"]
 )
 def test_a_state_machine_and_its_session(page: str, tmp_path: Path) -> None:
     replay_machine_session(page, tmp_path, RAFTKV)
@@ -103,4 +107,4 @@ def test_an_installation_outside_the_checkout(source: str, tmp_path: Path) -> No
     raftkv = ["env", "-u", "PYTHONPATH", str(venv / "bin/raftkv")]
     replay_first_session(tmp_path, raftkv)
     (tmp_path / "counter").mkdir()
-    replay_machine_session("README.md", tmp_path / "counter", raftkv)
+    replay_machine_session(README, tmp_path / "counter", raftkv)
