@@ -64,7 +64,7 @@ def test_a_cluster_is_restored_shard_by_shard(tmp_path):
         wait_until("the target has passed", lambda: time.time() > until_s + 1)
         wait_until("both shards have archived it", lambda: all(map(is_archived, old)), PATIENCE_S)
 
-    text = Section("operations/point-in-time-recovery.md#Sharded clusters").text
+    text = Section("operations/backups.md#Sharded clusters").text
     [command] = (shlex.split(line)[1:] for line in text.splitlines() if "raftkv restore" in line)
     with GroupedCluster(tmp_path / "new", (1, 1), *flags) as new, new.members[1].client(PATIENCE_S) as client:
         at, until = f":{new.members[1].port}", f"{datetime.fromtimestamp(until_s, UTC):%F %T}Z"
