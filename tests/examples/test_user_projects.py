@@ -1,7 +1,6 @@
 """Examples and guides that come with tests run as a user's project would: outside the checkout and its pytest setup."""
 
 import ast
-import re
 import shutil
 import subprocess
 import sys
@@ -10,21 +9,18 @@ from pathlib import Path
 import pytest
 
 import raftkv.testing
+from tests.support.edited_schemas import blocks_of
 from tests.support.surface import WHOLE_MODULES
 from tests.test_architecture import imports
 
 ROOT = Path(__file__).parents[2]
 
 
-def code_of(guide):
-    return "\n".join(re.findall(r"(?s)```python\n(.*?)```", (ROOT / "docs/guides" / guide).read_text("utf-8")))
-
-
 @pytest.mark.long
 @pytest.mark.processes
 def test_the_fastapi_service_and_the_testing_guide_pass_their_tests(tmp_path, monkeypatch):
     shutil.copytree(ROOT / "examples", tmp_path / "examples", ignore=shutil.ignore_patterns("__pycache__"))
-    (tmp_path / "test_guide.py").write_text(code_of("testing.md"), "utf-8")
+    (tmp_path / "test_guide.py").write_text("\n".join(blocks_of("testing")), "utf-8")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     line = [sys.executable, "-m", "pytest", f"--basetemp={tmp_path / 'temp'}", "examples/tickets", "test_guide.py"]
     ran = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=280)
@@ -34,7 +30,8 @@ def test_the_fastapi_service_and_the_testing_guide_pass_their_tests(tmp_path, mo
 @pytest.mark.long
 @pytest.mark.processes
 def test_the_asyncio_guide_can_be_pasted(tmp_path):
-    line = [sys.executable, "-c", code_of("asyncio.md")]
+    _, _, with_asyncio = blocks_of("embedding")
+    line = [sys.executable, "-c", with_asyncio]
     ran = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=120)
     assert (ran.returncode, ran.stdout) == (0, "b'hello'\n"), ran.stderr
 
