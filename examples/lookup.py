@@ -1,4 +1,4 @@
-"""An extension that finds hashes by the value of a field. docs/guides/views.md explains it.
+"""An extension that finds hashes by the value of a field. docs/guides/extensions.md#add-an-index explains it.
 
 raftkv dev --temp --extension examples.lookup:lookup
 """

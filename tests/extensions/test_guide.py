@@ -9,16 +9,15 @@ from raftkv.testing import Harness
 from tests.support.edited_schemas import blocks_of, imported
 
 ROOT = Path(__file__).parents[2]
-BLOCKS = blocks_of("extensions")
+*BLOCKS, INDEX_BLOCK = blocks_of("extensions")
 
 
 def test_the_first_block_is_the_example():
     assert (ROOT / "examples/stock.py").read_text().endswith(BLOCKS[0])
 
 
-def test_the_guide_to_indexes_shows_its_example():
-    [block] = blocks_of("views")
-    assert (ROOT / "examples/lookup.py").read_text().endswith(block)
+def test_the_last_block_is_the_example_of_an_index():
+    assert (ROOT / "examples/lookup.py").read_text().endswith(INDEX_BLOCK)
 
 
 def test_the_blocks_run():

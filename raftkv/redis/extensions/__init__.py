@@ -11,7 +11,7 @@ removal.py      placeholders for an extension that is active, but no longer load
 defaults.py     imports the extensions that are on by default
 loading.py      the registry for each combination of active versions
 
-For commands about many keys (docs/guides/views.md):
+For commands about many keys (docs/guides/extensions.md#add-an-index):
 
 procedures.py        turns a generator into a command that runs at the client's member
 client_handle.py     `raftkv.ClientHandle`: what that generator may do
