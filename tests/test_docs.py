@@ -16,6 +16,7 @@ from benchmarks.selection import publishable
 from benchmarks.service import tables as service_tables
 from docs import references
 from raftkv.wire.peer import PeerMessage
+from tests.integration.site import Section
 from tests.support.releases import RELEASES
 from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
@@ -153,4 +154,4 @@ def test_the_page_about_releases_has_all_public_modules() -> None:
 
 def test_the_table_of_releases_is_that_of_the_tests() -> None:
     rows = ["| {} | `{}` | {} | {} | {} |".format(version, *release) for version, release in RELEASES.items()]
-    assert re.findall(r"(?m)^\| \d.*", page("reference/releases.md")) == rows
+    assert re.findall(r"(?m)^\| \d.*", Section("operations/upgrades.md#Supported versions").text) == rows

@@ -1,4 +1,4 @@
-# A tag builds all artifacts. Each publish job runs only if its repository variable is set (docs/reference/releases.md).
+# A tag builds all artifacts. Each publish job runs only if its repository variable is set (CONTRIBUTING.md).
 name: Release
 
 on:

@@ -38,7 +38,7 @@ RELEASES = {
     "0.15.0": Release("b93c4fe5", 18, 10, 11),
     "0.16.0": Release("896bb3c3", 18, 11, 11),
 }
-"""By version, oldest first. docs/reference/releases.md shows this table."""
+"""By version, oldest first. docs/operations/upgrades.md shows this table."""
 
 LAST_RELEASE = list(RELEASES)[-1]
 
