@@ -36,6 +36,15 @@ def settings() -> Iterator[str]:
         "Flags of `raftkv serve` override environment variables, which override the TOML file given with `--config`.\n"
         "`raftkv settings` prints this reference as [an annotated settings file](../../conf/raftkv.toml)."
     )
+    yield (
+        "The setting `client.clients_max` has the flag `--client-clients-max`, the variable\n"
+        "`RAFTKV_CLIENT_CLIENTS_MAX`, and the name `client-clients-max` in `CONFIG`. All others follow this pattern."
+    )
+    yield "Changing a setting requires a restart, unless it has one of these marks:"
+    yield (
+        "- **Per member:** `CONFIG SET` changes it on one member until that restarts. SIGHUP reloads it.\n"
+        "- **Cluster-wide:** `CONFIG SET` changes it on all members, persistently. So does editing it."
+    )
     sections = typing.get_type_hints(Settings)
     for section, members in itertools.groupby(SETTINGS, lambda setting: setting.section):
         yield f"## [{section}]"
@@ -43,23 +52,19 @@ def settings() -> Iterator[str]:
         for setting in members:
             yield f"### {setting.name}"
             yield escaped(setting.doc)
-            yield "\n".join(setting_facts(setting))
+            yield " ".join(setting_facts(setting))
 
 
 def setting_facts(setting: Setting) -> Iterator[str]:
     default = setting.text(setting.default)
     unit = f" ({setting.unit})" if setting.unit else ""
-    flags = " or ".join(f"`--{name}`" for name in (setting.dashed, setting.alias) if name)
-    changes = {
-        "cluster": f"`CONFIG SET {setting.dashed}` changes it on all members, persistently. So does editing it.",
-        "member": f"`CONFIG SET {setting.dashed}` changes it on one member until it restarts. SIGHUP reloads it.",
-        "": "Changing it requires a restart.",
-    }
-    yield f"- Default: `{default}`{unit}." if default else "- Default: empty."
+    yield f"Default: `{default}`{unit}." if default else "Default: empty."
     if not setting.expects.endswith("text"):
-        yield f"  Accepts {setting.expects}."
-    yield f"- Flag: {flags}. Variable: `{setting.variable}`."
-    yield f"- {changes[setting.set_for]}"
+        yield f"Accepts {setting.expects}."
+    if setting.alias:
+        yield f"Short flag: `--{setting.alias}`."
+    if setting.set_for:
+        yield {"cluster": "**Cluster-wide.**", "member": "**Per member.**"}[setting.set_for]
 
 
 def cli() -> Iterator[str]:
