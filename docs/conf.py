@@ -40,10 +40,11 @@ def toctree(pages: Iterable[str], option: str) -> str:
 
 
 def navigation(readme: str) -> str:
-    """One section for each row of the README's table of pages. Sphinx reports any page that the table omits."""
+    """The README's main pages, and a section for each row of its further pages. Sphinx reports any that it omits."""
     table = readme.partition("\n## Documentation\n")[2]
+    main_pages = "".join(re.findall(r"(?m)^\| (\[.*?) \|", table))
     sections = []
-    for caption, cell in re.findall(r"(?m)^\| ([\w ]+) \| (\[.*) \|$", table):
+    for caption, cell in [("Start here", main_pages), *re.findall(r"(?m)^\| ([\w ]+) \| (\[.*) \|$", table)]:
         links = re.findall(r"\[(.*?)\]\((.*?)\)", cell)
         sections.append(toctree((f"{title} <{path}>" for title, path in links), f":caption: {caption}"))
     return "".join(sections)
