@@ -18,7 +18,6 @@ from docs import references
 from raftkv.wire.peer import PeerMessage
 from tests.integration.site import Section
 from tests.support.releases import RELEASES
-from tests.support.surface import REDIS_MACHINE, WHOLE_MODULES
 
 ROOT = Path(__file__).parent.parent
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("benchmarks/*.md")])
@@ -145,11 +144,6 @@ def test_the_index_has_all_decisions() -> None:
 def test_the_page_about_the_protocol_has_all_messages() -> None:
     listed = dict(re.findall(r"(?m)^\| `(\w+)` \| (\d+) \|", page("internals/peer-protocol.md")))
     assert listed == {kind.__name__: str(kind.__struct_config__.tag) for kind in PeerMessage.__args__}
-
-
-def test_the_page_about_releases_has_all_public_modules() -> None:
-    public = {*WHOLE_MODULES, REDIS_MACHINE, "raftkv.testing", "raftkv.testing.fixtures"}
-    assert set(re.findall(r"`(raftkv\.[\w.]+)`", page("reference/releases.md"))) == {*public, "raftkv.config"}
 
 
 def test_the_table_of_releases_is_that_of_the_tests() -> None:

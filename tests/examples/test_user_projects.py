@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-import raftkv.testing
 from tests.support.edited_schemas import blocks_of
-from tests.support.surface import WHOLE_MODULES
+from tests.support.surface import PUBLIC_MODULES, public_names
 from tests.test_architecture import imports
 
 ROOT = Path(__file__).parents[2]
@@ -37,8 +36,8 @@ def test_the_asyncio_guide_can_be_pasted(tmp_path):
 
 
 def test_examples_import_only_public_names():
-    public = {f"{package.__name__}.{name}" for package in (raftkv, raftkv.testing) for name in package.__all__}
+    public = {*PUBLIC_MODULES, *map(".".join, public_names())}
     for path in (ROOT / "examples").rglob("*.py"):
         for _, name in imports(ast.parse(path.read_text("utf-8"))):
             if name.startswith("raftkv."):
-                assert name in public or name.rpartition(".")[0] in WHOLE_MODULES, path
+                assert name in public, path

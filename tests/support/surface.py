@@ -59,13 +59,6 @@ PUBLIC_MEMBERS = {
 }
 """Class that also has members for raftkv itself -> its public ones, in the order of the manual."""
 
-WHOLE_MODULES = (
-    *("raftkv.errors", "raftkv.testing.conformance"),
-    *(f"raftkv.commands.{name}" for name in ("command", "numbers", "refusals", "replies")),
-    *(f"raftkv.machine.{name}" for name in ("changes", "digests", "eviction", "interface", "register", "waiting")),
-)
-REDIS_MACHINE = "raftkv.redis.machine"
-
 MADE_BY_RAFTKV = ("Client", "EmbeddedServer", "Map", "SyncClient")
 """Classes that users do not call."""
 
