@@ -49,6 +49,9 @@ class OtherGroups(Protocol):
     def on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
         """An entry with commands was applied."""
 
+    def prepared_commands(self, commands: list[list[bytes]]) -> list[list[bytes]]:
+        """Return the commands of the cross-shard transactions that these commands prepare."""
+
     def before_leader_sync(self, member: int) -> int:
         """Send a member of another group what it needs first. Return `LeaderSync.kept_after`."""
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from raftkv.commands.replies import Reply
 from raftkv.machine.extensions import LoadedExtensions
+from raftkv.machine.subscribers import SubscriberCounting
 
 KeySize = tuple[int, bytes, str, int]
 """(database, key, its type, the estimated bytes of name and value)"""
@@ -39,6 +40,7 @@ class Inspection:
     speculation = Speculation()
     can_have_groups = False
     extensions = LoadedExtensions()
+    subscribers: SubscriberCounting | None = None
 
     def last_deadline_ms(self, commands: list[list[bytes]], databases: Mapping[int, int], now_ms: int) -> int | None:
         """The last deadline up to `now_ms` on which the replies to these reads may depend. 0: there is none. None: the

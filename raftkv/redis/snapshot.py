@@ -27,7 +27,7 @@ the same. A piece of zeros is written as an empty one. So a string of 512 MB wit
 snapshot, and little memory after it is restored.
 
 Scripts and function libraries come before the keys. A snapshot without any has no record of them, as in older versions.
-The same holds for `StreamSetting` while it has its default, and for empty catalogs.
+The same holds for `StreamSetting` while it has its default, for empty catalogs, and for subscriber counts.
 
 A slice is MessagePack: a list of records. Each record is an array that starts with its tag. The first record is a
 `SnapshotHead`, and the last one is a `SnapshotEnd`. The order of the keys has no meaning. There is no checksum;
@@ -53,6 +53,7 @@ import msgspec
 
 from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
+from raftkv.machine.subscribers import NameKind
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogEntries
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.deliveries import Delivery
@@ -144,6 +145,13 @@ class ScriptTime(msgspec.Struct, array_like=True, tag="script time"):
     time_us: int
 
 
+class StoredSubscribers(msgspec.Struct, array_like=True, tag="subscribers"):
+    """A part of `Keyspace.subscribers`, in its order. That table is empty before SUBSCRIBER_COUNTS_SINCE."""
+
+    kind: NameKind
+    counts: dict[bytes, int]
+
+
 class StoredCatalog(msgspec.Struct, array_like=True, tag="catalog"):
     database: int
     entries: CatalogEntries
@@ -163,6 +171,7 @@ Record = (
     | Delivery
     | Scripts
     | ScriptTime
+    | StoredSubscribers
     | StoredCatalog
     | ShortStrings
     | ValuePieces
@@ -212,13 +221,14 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     catalogs = catalog_records(keyspace)
     deliveries = _delivery_records(keyspace)
+    subscribers = subscriber_records(keyspace)
     with closing(_walk(keyspace, _slices_of, _NOTHING)) as walk:
         next(walk)
         yield head
         yield from map(_encode, _watched_records(watched))
         yield from map(_encode, scripts.records())
         yield from map(_encode, deliveries)
-        yield from (_encode([record]) for record in catalogs)
+        yield from (_encode([record]) for record in chain(catalogs, subscribers))
         yield from walk
     yield _encode([SnapshotEnd(keys)])
 
@@ -229,13 +239,14 @@ def digests_of(keyspace: Keyspace) -> Iterator[int]:
     watched, scripts = keyspace.watches.entries(), _ScriptTexts(keyspace)
     catalogs = catalog_records(keyspace)
     deliveries = _delivery_records(keyspace)
+    subscribers = subscriber_records(keyspace)
     with closing(_walk(keyspace, _digests_of, 0)) as walk:
         next(walk)
         yield head
         yield from (part_hash(_encode(records)) for records in _watched_records(watched))
         yield from (part_hash(_encode(records)) for records in scripts.records())
         yield from (part_hash(_encode(records)) for records in deliveries)
-        yield from (part_hash(_encode(record)) for record in catalogs)
+        yield from (part_hash(_encode(record)) for record in chain(catalogs, subscribers))
         yield from walk
 
 
@@ -256,6 +267,18 @@ def _optional_records(keyspace: Keyspace) -> list[Record]:
 
 def catalog_records(keyspace: Keyspace) -> list[StoredCatalog]:
     return [StoredCatalog(each.number, each.catalog.entries) for each in keyspace.with_hidden if each.catalog.entries]
+
+
+def subscriber_records(keyspace: Keyspace) -> Iterator[StoredSubscribers]:
+    """Return the records of the table as it is at this call."""
+    copies = [iter(counts.copy().items()) for counts in keyspace.subscribers.of]
+
+    def records() -> Iterator[StoredSubscribers]:
+        for kind in NameKind:
+            while counts := dict(islice(copies[kind], SLICE_KEYS_MAX)):
+                yield StoredSubscribers(kind, counts)
+
+    return records()
 
 
 def _watched_records(entries: list[WatchEntry]) -> Iterator[list[WatchedKeys]]:
@@ -502,6 +525,8 @@ class _Reader:
             self._space.extension_settings = record.values
         elif isinstance(record, ScriptTime):
             self._space.script_time_us = record.time_us
+        elif isinstance(record, StoredSubscribers):
+            self._space.subscribers.update((record.kind, *each) for each in record.counts.items())
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
         elif isinstance(record, Delivery):

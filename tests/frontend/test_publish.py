@@ -166,7 +166,7 @@ def test_scripts_publish_at_every_member(three: Cluster) -> None:
     for client in subscribers:
         client.ask("SUBSCRIBE lock")
     script = b"redis.call('SET', KEYS[1], 1) return redis.call('PUBLISH', 'lock', 'free')"
-    assert three.connect(at=2).call(b"EVAL", script, b"1", b"a") == 0
+    assert three.connect(at=2).call(b"EVAL", script, b"1", b"a") == 3
     three.advance(100)  # the other members learn that the entry is committed
     assert [everything(client) for client in subscribers] == [[message(b"lock", b"free")]] * 3
 

@@ -225,6 +225,7 @@ def test_internal_commands_have_their_names() -> None:
     # LATERREADS, LASTCHANGE and RAFT.GROUPS are only sent if there are several groups.
     later = {
         b"EVICT",
+        b"SUBSCRIBERS",
         b"ONBEHALF",
         b"RAFT.USERS",
         b"LIMITED",

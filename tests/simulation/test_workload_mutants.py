@@ -16,10 +16,12 @@ from raftkv.redis import eviction
 from raftkv.redis.copies import effects, needs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.reach import Reach
+from raftkv.redis.scripting import pubsub
 from raftkv.sharding import gathering, pipelines
 from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.groups import Groups
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts import messages
@@ -113,6 +115,12 @@ BUGS = {
     ),
     "a message is dropped": Bug(
         "publishers", "certain messages", messages.take_messages, "return messages", "return messages[1:]"
+    ),
+    "entries count by the member's own subscriptions": Bug(
+        "publishers", "state machine safety", pubsub._table, "keyspace.entry is None", "True"
+    ),
+    "a cross-shard transaction gets no subscriber counts": Bug(
+        "publishers", "subscriber counts", Groups.prepared_commands, "return found", "return []"
     ),
     "shards vote without checking watches": Bug(
         "eviction", "watched keys", voting._Voter.refusal_of, "if not transactions.are", "if False and transactions.are"

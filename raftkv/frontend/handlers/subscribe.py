@@ -91,7 +91,7 @@ def _refusal(mine: Subscriptions, kind: NameKind, names: list[bytes], audiences:
     if len(audiences.of[PATTERN]) + len(names) > PATTERNS_MAX:
         return TOO_MANY_PATTERNS
     slow = sum(map(must_search, names))
-    if slow and audiences.slow_patterns + slow > SLOW_PATTERNS_MAX:
+    if slow and audiences.counts.patterns.slow + slow > SLOW_PATTERNS_MAX:
         return TOO_MANY_SLOW
     return PATTERN_TOO_LONG if any(map(may_be_slow, names)) else None
 

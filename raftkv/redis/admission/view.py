@@ -52,6 +52,7 @@ class KeyspaceView(Keyspace):
         self.elsewhere = original.elsewhere
         self.spread = original.spread
         self.host = original.host
+        self.subscribers = original.subscribers
         self.databases = [_DatabaseView(self, each) for each in original.databases]
         self.with_hidden = [*self.databases, self.hidden]
 

@@ -80,6 +80,7 @@ class Scratch:
         keyspace.spread = dict.fromkeys(range(len(keyspace.databases)), model.spread.get(database, DatabaseOwner(1, 0)))
         keyspace.missed_keys = []
         keyspace.extension_settings = model.extension_settings
+        keyspace.subscribers = model.live_subscribers  # only this member executes the commands
         keyspace.meter.run_read = model.meter.run_read
         keyspace.scripts.steps_max = model.scripts.steps_max
         keyspace.host.runner.work = model.host.runner.work  # a script that only runs on copies must not stay untried

@@ -51,6 +51,7 @@ from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
 from raftkv.machine.provisional_watches import LocalWatch
 from raftkv.machine.script_writes import ScriptWrites
+from raftkv.machine.subscribers import SubscriberTable
 from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
 from raftkv.redis.engine.deliveries import Deliveries
@@ -140,6 +141,7 @@ class Keyspace:
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
     script_time_us: the first microsecond of running time that a script may still get (`scripting/clock.py`).
     scripts: the scripts and function libraries that clients have loaded.
+    subscribers, live_subscribers: see `machine/subscribers.py`. The live table is not a part of the state.
     use: when or how often keys were used on this member. None: the eviction policy does not ask. It is not a part of
         the state.
     meter: counts what the commands do. It is not a part of the state.
@@ -172,6 +174,7 @@ class Keyspace:
         "is_committing",
         "is_merging",
         "is_scripting",
+        "live_subscribers",
         "locks",
         "log_time_ms",
         "meter",
@@ -197,6 +200,7 @@ class Keyspace:
         "stopped_clocks",
         "stream_database",
         "stream_setting",
+        "subscribers",
         "thresholds",
         "tracked",
         "use",
@@ -241,6 +245,7 @@ class Keyspace:
         """Commands use `thresholds`. They follow from the configured ones, which are part of the state."""
 
         self.scripts = ScriptStore()
+        self.subscribers, self.live_subscribers = SubscriberTable(), SubscriberTable()
         self.host: Any = None
         self.use: KeyUse | None = None
         self.meter = Meter()

@@ -24,7 +24,7 @@ from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.values import Collection, Packed
 from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_7_4_LUA_SINCE
 from raftkv.redis.handlers import costs
-from raftkv.redis.scripting import server_commands
+from raftkv.redis.scripting import pubsub, server_commands
 from raftkv.redis.scripting.clock import script_time
 
 UNKNOWN: Final = Error("ERR Unknown Redis command called from script")
@@ -215,14 +215,14 @@ def _echo(_db: Database, argv: list[bytes]) -> Reply:
 
 
 def _publish(db: Database, argv: list[bytes]) -> Reply:
-    """PUBLISH and SPUBLISH: every member sends the message to its own subscribers. The reply is 0, because the state
-    must not depend on who listens."""
+    """PUBLISH and SPUBLISH: every member sends the message to its own subscribers."""
     to_shard = argv[0].lower() == b"spublish"
+    receivers = pubsub.receivers(db, argv[1], to_shard=to_shard)
     if (collected := db.keyspace.host.runner.messages) is not None:
         collected.append([argv[1], argv[2], int(to_shard)])
     elif db.keyspace.entry is not None:
         db.keyspace.entry.publish(argv[1], argv[2], to_shard=to_shard)
-    return 0
+    return receivers
 
 
 def _sorted(handler: Handler) -> Handler:

@@ -12,26 +12,15 @@ command that needs memory. A script that computes the name of a command is refus
 
 from __future__ import annotations
 
-import re
 from functools import lru_cache
-from typing import Final
 
 from raftkv.commands.refusals import Refused
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.scripting.called_commands import called_commands
 from raftkv.redis.scripting.host import ScriptHost
 from raftkv.redis.scripting.shebang import ALLOW_OOM, NO_WRITES, needs_memory, script_shebang
 from raftkv.redis.types.registry import Registry
-
-_ALIAS: Final = re.compile(rb"\blocal\s+(\w+)\s*=\s*(?:redis|server)\.p?call\b(?=\s*(?:;|\w|$))")
-"""``local call = redis.call``. From there on, `call` is another name for `redis.call`."""
-_ALIASES_MAX: Final = 8
-_CALL: Final = re.compile(rb"\b(?:redis|server)\.p?call\s*\(\s*(['\"])([A-Za-z_]+)\1\s*[,)]")
-"""A call that shows the name of its command, such as ``redis.call('get', KEYS[1])``."""
-_HIDDEN: Final = re.compile(
-    rb"\b(?:(?:redis|server)\b(?!\.(?!p?call\b)\w)|_G\b|getfenv\b|setfenv\b|loadstring\b|load\b)"
-)
-"""Any other way to `redis.call`."""
 
 
 def script_growth(keyspace: Keyspace, argv: list[bytes]) -> bool | None:
@@ -68,14 +57,8 @@ def _script_may_grow(registry: Registry, text: bytes) -> bool:
         return False  # the script does not run anyway, and its reply says why
     if flags is not None:
         return needs_memory(flags)
-    aliases = {found[1] for found in _ALIAS.finditer(text)}
-    if len(aliases) > _ALIASES_MAX:
-        return True
-    if aliases:
-        text = re.sub(rb"(?<!\.)\b(?:%b)\b" % b"|".join(aliases), b"redis.call", _ALIAS.sub(b"", text))
-    names = {found[2].lower() for found in _CALL.finditer(text)}
-    called = [registry.commands[name] for name in names if name in registry.commands]
-    return any("denyoom" in spec.flags for spec in called) or _HIDDEN.search(_CALL.sub(b"", text)) is not None
+    names = called_commands(text)
+    return names is None or any("denyoom" in registry.commands[name].flags for name in names & registry.commands.keys())
 
 
 def _function_may_grow(keyspace: Keyspace, name: bytes) -> bool:

@@ -18,6 +18,7 @@ from raftkv.lua.values import Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least, integer, option_pairs
+from raftkv.redis.scripting import pubsub
 from raftkv.redis.scripting.conversions import lua_value
 from raftkv.redis.types.module.value import ModuleValue
 
@@ -40,7 +41,7 @@ def table(handler_of: Callable[[bytes], Handler]) -> dict[bytes, tuple[Handler, 
         "cluster": (partial(_subcommand, _CLUSTER), -2),
         "info": (_info, -1),
         "memory": (partial(_subcommand, memory), -2),
-        "pubsub": (partial(_subcommand, _PUBSUB), -2),
+        "pubsub": (partial(_subcommand, pubsub.SUBCOMMANDS), -2),
         "wait": (_wait, 3),
         "waitaof": (_waitaof, 4),
     }
@@ -79,22 +80,6 @@ def _waitaof(_db: Database, argv: list[bytes]) -> Reply:
 def _after_timeout(timeout: bytes, reply: Reply) -> Reply:
     is_negative = integer(timeout, Error("ERR timeout is not an integer or out of range")) < 0
     return Error("ERR timeout is negative") if is_negative else reply
-
-
-# PUBSUB sees no subscribers, like PUBLISH: each member has others.
-
-
-def _no_subscribers(_db: Database, argv: list[bytes]) -> Reply:
-    return [each for channel in argv[2:] for each in (channel, 0)]
-
-
-_PUBSUB: Final[_Arities] = {
-    "channels": (lambda _db, _argv: [], -2),
-    "numpat": (lambda _db, _argv: 0, 2),
-    "numsub": (_no_subscribers, -2),
-    "shardchannels": (lambda _db, _argv: [], -2),
-    "shardnumsub": (_no_subscribers, -2),
-}
 
 
 def _key_slot(db: Database, argv: list[bytes]) -> Reply:
@@ -193,4 +178,6 @@ def specs_for_rights() -> dict[bytes, Command]:
             subcommands=tuple(spec(f"{name}|{each}", {}) for each in inner),
         )
 
-    return command_table(spec(name, {"cluster": _CLUSTER, "pubsub": _PUBSUB}.get(name, {})) for name in _CATEGORIES)
+    return command_table(
+        spec(name, {"cluster": _CLUSTER, "pubsub": pubsub.SUBCOMMANDS}.get(name, {})) for name in _CATEGORIES
+    )

@@ -75,7 +75,7 @@ class Publishing(FrontendPart[Subscriber]):
 
     def __init__(self, member: Member) -> None:
         super().__init__(member)
-        self.audiences = Audiences(self._on_audience_changed)
+        self.audiences = Audiences(member.replica.machine_view.live_subscribers, self._on_audience_changed)
         self.broadcast = Broadcast(member, self.audiences, self.deliver)
         member.links.add_user(self.broadcast)
         member.replica.on_script_messages = self._on_script_messages

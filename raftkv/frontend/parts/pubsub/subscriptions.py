@@ -9,30 +9,22 @@ that PUBLISH and PUBSUB can count them.
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
-from raftkv.commands.glob import must_search, steady_matcher
 from raftkv.commands.replies import Error
 from raftkv.frontend.part import PartClient
+from raftkv.machine.subscribers import NameKind as NameKind
+from raftkv.machine.subscribers import SubscriberTable
 from raftkv.wire.resp_encode import encode_pushes
 
 NAME_BYTES_MAX: Final = 1024
 """The longest name of a channel or pattern. Each message is compared with all patterns."""
 
 NAME_TOO_LONG: Final = Error(f"ERR the name of a channel can have at most {NAME_BYTES_MAX} bytes")
-
-
-class NameKind(enum.IntEnum):
-    """The kinds of names that clients subscribe to. Members send these numbers to each other."""
-
-    CHANNEL = 0
-    PATTERN = 1
-    SHARD_CHANNEL = 2
 
 
 CHANNEL: Final = NameKind.CHANNEL
@@ -109,27 +101,23 @@ class Audience(msgspec.Struct, eq=False):
 class Audiences:
     """The audience of every name in the cluster.
 
+    counts: the member's live table, which this keeps up to date.
     on_changed: called when a name has more or fewer clients of this member than before.
     """
 
-    def __init__(self, on_changed: Callable[[NameKind, bytes], None]) -> None:
+    def __init__(self, counts: SubscriberTable, on_changed: Callable[[NameKind, bytes], None]) -> None:
         self.of: dict[int, dict[bytes, Audience]] = {kind: {} for kind in NameKind}
-        self._matchers: dict[bytes, Callable[[bytes], bool]] = {}
-        """Pattern -> a function that tells whether a channel matches."""
-
-        self.slow_patterns = 0
-        """How many patterns there are for which `must_search` is true."""
-
+        self.counts = counts
         self._on_changed = on_changed
         self._pairs = 0
         """How many pairs of a name and a client of this member there are."""
 
     def add(self, client: Subscriber, kind: NameKind, name: bytes) -> None:
-        """Raises Refused if `name` is a pattern that is too long."""
-        clients = self._made(kind, name).clients
-        if client not in clients:
-            clients[client] = None
+        audience = self._made(kind, name)
+        if client not in audience.clients:
+            audience.clients[client] = None
             self._pairs += 1
+            self._count(kind, name, audience)
             self._on_changed(kind, name)
 
     def remove(self, client: Subscriber, kind: NameKind, name: bytes) -> None:
@@ -137,7 +125,7 @@ class Audiences:
         if audience is not None and client in audience.clients:
             del audience.clients[client]
             self._pairs -= 1
-            self._drop_if_empty(kind, name, audience)
+            self._count(kind, name, audience)
             self._on_changed(kind, name)
 
     @property
@@ -149,23 +137,19 @@ class Audiences:
         """The other members have `change` more clients that have subscribed to `name`."""
         audience = self._made(kind, name)
         audience.elsewhere += change
-        self._drop_if_empty(kind, name, audience)
+        self._count(kind, name, audience)
 
     def _made(self, kind: NameKind, name: bytes) -> Audience:
         audience = self.of[kind].get(name)
         if audience is None:
-            if kind is PATTERN:
-                self._matchers[name] = steady_matcher(name)
-                self.slow_patterns += must_search(name)
             audience = self.of[kind][name] = Audience()
         return audience
 
-    def _drop_if_empty(self, kind: NameKind, name: bytes, audience: Audience) -> None:
-        if not len(audience):
+    def _count(self, kind: NameKind, name: bytes, audience: Audience) -> None:
+        count = len(audience)
+        self.counts.set(kind, name, count)
+        if not count:
             del self.of[kind][name]
-            if kind is PATTERN:
-                del self._matchers[name]
-                self.slow_patterns -= must_search(name)
 
     def reached_by(self, kind: int, channel: bytes) -> list[tuple[bytes | None, Audience]]:
         """Return the audiences of a message: (the pattern that matches, or None for the channel itself, audience)."""
@@ -173,9 +157,8 @@ class Audiences:
         audience = self.of[kind].get(channel)
         if audience is not None:
             found.append((None, audience))
-        if kind == CHANNEL and self._matchers:
-            patterns = self.of[PATTERN]
-            found += [(pattern, patterns[pattern]) for pattern, fits in self._matchers.items() if fits(channel)]
+        if kind == CHANNEL and (patterns := self.of[PATTERN]):
+            found += [(pattern, patterns[pattern]) for pattern in self.counts.patterns.matching(channel)]
         return found
 
 
