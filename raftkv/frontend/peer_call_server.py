@@ -1,4 +1,4 @@
-"""Executes another member's `PeerCall` with the permissions of its user, and sends the reply in pieces."""
+"""Executes another member's `PeerCall`, and sends the reply in pieces. Procedures have the permissions of its user."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from raftkv.commands.failures import DECLINED
 from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.frontend import Frontend
+from raftkv.frontend.handlers.all_clients import execute_for_peer
 from raftkv.frontend.huge_replies import kept_bytes, pieces_of
 from raftkv.frontend.parts.users import Account
 from raftkv.frontend.procedure_transactions import TransactionRun, is_allowed
@@ -49,7 +50,10 @@ def serve(frontend: Frontend, peer: int, call: PeerCall) -> None:
     caller = _RemoteCaller(frontend, peer, call, account or frontend.users.default)
     answer = partial(_answer, caller)
     frontend.procedures.peers.serving.add((peer, call.request_id))
-    if frontend.is_stopping or account is None or not all(_accepts(frontend, call, argv) for argv in call.commands):
+    if call.purpose == "clients":
+        argv = call.commands[0]
+        ProcedureRun(caller, argv).begin(execute_for_peer(frontend, argv), answer)
+    elif frontend.is_stopping or account is None or not all(_accepts(frontend, call, argv) for argv in call.commands):
         answer(DECLINED, 0)
     elif call.purpose == "transaction":
         transaction = TransactionRun(caller, call.commands)

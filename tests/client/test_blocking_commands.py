@@ -95,11 +95,8 @@ def test_workers_of_all_kinds_wait_through_a_failover():
             return await client.invoke(Jobs.take, "worker", timeout_ms=0)
 
     def count_blocked():
-        count = 0
-        for address in cluster.addresses:
-            with Client(split_address(address)[1]) as client:
-                count += client("CLIENT", "LIST").count(b"flags=b")
-        return count
+        with Client(split_address(cluster.addresses[0])[1]) as client:
+            return client("CLIENT", "LIST").count(b"flags=b")
 
     with ThreadPoolExecutor() as pool, EmbeddedCluster(Jobs) as cluster:
         assert cluster.client.invoke(Jobs.take, "worker", timeout_ms=1) is None

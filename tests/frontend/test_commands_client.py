@@ -18,13 +18,11 @@ def fields(line: bytes) -> dict[str, str]:
     return dict(part.split("=", 1) for part in line.decode().strip().split(" "))
 
 
-def test_the_id_of_another_members_client_names_nobody(make_cluster: Callable[..., Cluster]) -> None:
+def test_invalidations_cannot_be_redirected_to_another_member(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(voters=3)
-    blocked, operator, foreign = cluster.connect(), cluster.connect(), cluster.connect(at=2).ask("client id")
+    foreign = cluster.connect(at=2).ask("client id")
     assert 0 < foreign < 2**31
-    blocked.send([b"BLPOP", b"jobs", b"0"])
-    assert operator.pipeline(f"client unblock {foreign}", f"client kill id {foreign}") == [0, 0]
-    refusal = operator.ask(f"client tracking on redirect {foreign}")
+    refusal = cluster.connect().ask(f"client tracking on redirect {foreign}")
     assert refusal == Error("ERR The client ID you want redirect to does not exist")
 
 
@@ -232,7 +230,7 @@ def test_wrong_filters(client: Client, filters: str, error: str) -> None:
 
 
 def test_a_long_list_of_clients_is_made_over_several_ticks(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftkv.frontend.handlers.client.LINES_AT_ONCE", 2)
+    monkeypatch.setattr("raftkv.frontend.handlers.all_clients.LINES_AT_ONCE", 2)
     client, *_ = [cluster.connect() for _ in range(5)]
     client.send([b"CLIENT", b"LIST"])
     assert client.is_silent

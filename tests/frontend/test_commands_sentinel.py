@@ -276,7 +276,7 @@ def test_no_event_when_the_same_leader_comes_back(three: Cluster) -> None:
 
 @pytest.mark.slow
 def test_subscriptions_end_with_the_connection(three: Cluster) -> None:
-    client, other = three.connect(), three.connect()
+    client, other = three.open_all().connect(), three.connect()
     client.ask("subscribe +switch-master")
     assert b"pubsub_channels:1" in other.ask("info stats")
     listed = other.ask("client list type pubsub")

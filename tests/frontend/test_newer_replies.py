@@ -211,7 +211,7 @@ def test_a_subscriber_hears_which_field_has_expired(three: Cluster) -> None:
 
 
 def test_a_pause_of_writes_lets_scripts_without_writes_pass(three: Cluster) -> None:
-    client, text = three.connect(), b"#!lua flags=no-writes\nreturn 1"
+    client, text = three.open_all().connect(), b"#!lua flags=no-writes\nreturn 1"
     function = b"redis.register_function{function_name='f', callback=function() return 1 end, flags={'no-writes'}}"
     assert client.call(b"FUNCTION", b"LOAD", b"#!lua name=l\n" + function) == b"l"
     lines = [[b"EVAL", text, b"0"], [b"EVALSHA", client.call(b"SCRIPT", b"LOAD", text), b"0"], [b"FCALL", b"f", b"0"]]

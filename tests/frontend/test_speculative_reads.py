@@ -132,7 +132,7 @@ def test_a_script_in_use_stays_cached(make_cluster, monkeypatch) -> None:
 
 def test_only_declared_read_only_scripts_run_during_a_write_pause(cluster, client) -> None:
     declared, undeclared = load(client, f"#!lua flags=no-writes\n{GET}"), load(client, GET)
-    assert cluster.connect().ask("CLIENT PAUSE 10000 WRITE") == OK
+    assert cluster.open_all().connect().ask("CLIENT PAUSE 10000 WRITE") == OK
     assert client.ask(declared) == b"1"
     client.send(undeclared.encode().split())
     assert client.is_silent

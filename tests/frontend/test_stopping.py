@@ -83,7 +83,7 @@ def test_a_submitted_command_is_answered_and_a_later_one_is_not_executed(make_cl
 
 
 def test_a_paused_command_is_not_executed_and_unpause_changes_nothing(make_cluster):
-    cluster = make_cluster(voters=3)
+    cluster = make_cluster(voters=3).open_all()
     paused, operator = cluster.connect(), cluster.connect()
     assert operator.ask("CLIENT PAUSE 100 WRITE") == OK
     paused.send(*words("INCR n"))

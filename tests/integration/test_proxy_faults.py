@@ -164,7 +164,8 @@ def test_a_quick_restart_with_a_search_index_loses_no_job(tmp_path):
                 wait_until("it serves", lambda: (follower.status() or {}).get("caught_up"))
             workers.wait_for_jobs()
             with follower.client(TIMEOUT_S) as client:
-                assert client("CLIENT", "LIST").count(b"lib-name=redis-py") > 1, "workers are at the unready member"
+                listed = client("CLIENT", "LIST", "LADDR", f"127.0.0.1:{follower.port}")
+                assert listed.count(b"lib-name=redis-py") > 1, "workers are at the unready member"
             proxy.wait_for(follower, "NOLB", "DOWN", for_s=FALL_S)
             workers.wait_for_jobs()
         assert not workers.lost()

@@ -484,14 +484,24 @@ DIFFERENCES: Final = (
         "members do not share client activity, scripts run on every member, and quoting is expensive",
     ),
     KeyDifference(
-        "CLIENT LIST, CLIENT KILL",
-        "cover only this member's clients",
-        "connections are not replicated",
+        "CLIENT KILL, PAUSE, UNPAUSE and UNBLOCK while a member is unreachable",
+        "act on the other members, and return an error that names it, unless they have found the client that they name",
+        "that member may still serve clients",
+    ),
+    KeyDifference(
+        "CLIENT LIST while a member is unreachable",
+        "leaves out its clients. A member that cannot reach a quorum returns an error, except with the filter LADDR",
+        "applications count their workers also while a member is down",
+    ),
+    KeyDifference(
+        "CLIENT LIST, KILL, PAUSE, UNPAUSE and UNBLOCK in a transaction",
+        "return an error and do nothing, unless they concern only this member",
+        "a transaction cannot wait for other members",
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "pauses only this member's clients; CLIENT UNPAUSE is never paused",
-        "a long pause must be cancellable",
+        "lets commands in flight finish, and ends at a member that restarts; CLIENT UNPAUSE is never paused",
+        "a pause is not in the log, and a long pause must be cancellable",
     ),
     KeyDifference(
         "long-running commands in a transaction",

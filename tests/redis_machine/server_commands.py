@@ -17,7 +17,7 @@ from random import Random
 from typing import Any, Final
 
 from raftkv.commands.replies import OK, Error, SetReply
-from raftkv.frontend.handlers.kill import FILTERS
+from raftkv.frontend.client_filters import FILTERS
 from raftkv.frontend.handlers.unused_names import UNUSED
 from raftkv.redis.registry import SPECS
 from tests.integration.cluster import Cluster

@@ -9,7 +9,7 @@ from raftkv.commands.refusals import NOT_AN_INTEGER, wrong_words
 from raftkv.commands.replies import OK, Error, Reply, Verbatim
 from raftkv.commands.specs import help_reply
 from raftkv.frontend.cluster_view import redis_version
-from raftkv.frontend.frontend import ClientState
+from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.pings import ping_reply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.runtime import clock
@@ -53,15 +53,15 @@ def select(client: ClientState, argv: list[bytes]) -> Reply:
         return NOT_AN_INTEGER
     if not -(2**31) <= number < 2**31:
         return _NO_INT
-    if not 0 <= number < databases(client):
+    if not 0 <= number < databases(client.frontend):
         return DATABASE_OUT_OF_RANGE
     client.db = number
     return OK
 
 
-def databases(client: ClientState) -> int:
+def databases(frontend: Frontend) -> int:
     """How many databases there are. Only the Redis machine has more than one."""
-    settings = client.frontend.settings
+    settings = frontend.settings
     return settings.redis.databases if settings.machine.class_ == "redis" else 1
 
 

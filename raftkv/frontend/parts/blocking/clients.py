@@ -64,12 +64,9 @@ _STALE_SPARE: Final = 1000
 """The heap of time limits may always have this many entries more than it needs."""
 
 
-class BlockedClient(Protocol):
-    """A `ClientState`, or a call from a task of this process (`calls.py`)."""
+class Unblocker(Protocol):
+    """The sender of CLIENT UNBLOCK."""
 
-    waiting: WaitingClient | None
-    db: int
-    ending: bool
     resp3: bool
 
     @property
@@ -78,6 +75,17 @@ class BlockedClient(Protocol):
     def answer_later(self) -> NoReply: ...
 
     def answer(self, reply: Reply, resp3: bool) -> None: ...
+
+
+class BlockedClient(Protocol):
+    """A `ClientState`, or a call from a task of this process (`calls.py`)."""
+
+    waiting: WaitingClient | None
+    db: int
+    ending: bool
+    resp3: bool
+
+    def answer_later(self) -> NoReply: ...
 
     def end_wait(self, reply: Reply) -> None: ...
 
@@ -106,7 +114,7 @@ class WaitingClient(msgspec.Struct, eq=False):
     last_reply: Reply = NULL_ARRAY
     is_denied: bool = False
     is_leaving: bool = False
-    asker: BlockedClient | None = None
+    asker: Unblocker | None = None
 
     @property
     def size_bytes(self) -> int:
@@ -304,7 +312,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
             reason = "this member gets no jobs, because its disk is full or stalled, or it applies entries too slowly"
             member.log.warning("blocked_clients_disconnected", reason=reason, clients=count)
 
-    def unblock(self, waiting: WaitingClient, reply: Reply, asker: BlockedClient) -> Reply | NoReply:
+    def unblock(self, waiting: WaitingClient, reply: Reply, asker: Unblocker) -> Reply | NoReply:
         """Have a client stop waiting, and answer it with `reply`. Answer the asker 1, or 0 if the client has been
         served meanwhile. Inside a transaction the asker cannot wait for the outcome, and gets 1 at once."""
         if waiting.is_leaving:
