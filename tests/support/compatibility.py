@@ -27,8 +27,7 @@ MAIN_DIFFERENCES = """\
   `-UNKNOWN`, it may have been. See [Errors](../operations/troubleshooting.md#errors).
 - **Each write waits for the disks of a majority,** whatever `appendfsync` says. Use pipelines or several connections
   for [throughput](performance.md).
-- **`CLIENT LIST` shows one member's clients.** `CLIENT KILL`, `CLIENT PAUSE`, `MONITOR` and `SLOWLOG` also cover only
-  the member that you ask.
+- **`MONITOR` and `SLOWLOG` cover only the member that you ask.**
 - **Followers report that they are replicas,** although they accept writes. Some clients need
   [a setting](../guides/clients.md#load-balancers).
 - **Memory is [limited by default](../operations/memory.md),** and `maxmemory` counts the whole process.
