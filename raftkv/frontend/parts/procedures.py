@@ -34,13 +34,22 @@ class Procedures(FrontendPart[PartClient]):
         """Set by `ClientPort`."""
 
         self._paused: list[Resumable] = []
-        self._has_loaded_views = False
+        self._has_loaded_views = self._has_caught_up = False
         self._sweep_due_ms = 0
         self._views = member.replica.machine_view.extensions.views
         if self._views is not None:
             self._views.load_modules = self.modules.load
+            self._views.has_catalogs = self._has_catalogs
             self._views.memory = member.query_memory
             member.query_memory.unfinished_view_bytes = self._views.unfinished_bytes
+
+    def _has_catalogs(self) -> bool:
+        if not self._has_caught_up:
+            replica = self.member.replica
+            routing = replica.groups.routing
+            has_heard_all = routing is None or all(map(routing.has_leader, routing.remote))
+            self._has_caught_up = has_heard_all and not replica.groups.lacks_catalogs and replica.status().has_caught_up
+        return self._has_caught_up
 
     def has_loaded_views(self) -> bool:
         """Once true, it stays true. Otherwise a new index would make all members unready at the same time."""

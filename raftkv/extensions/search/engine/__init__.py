@@ -15,6 +15,7 @@ matching.py      evaluates a query in one segment
 proximity.py     phrases, SLOP and INORDER
 scoring.py       TF-IDF and BM25
 ranking.py       the best rows of each segment, and their merge
+sort_values.py   the values by which a search sorts
 loading.py       the values of the hits
 """
 

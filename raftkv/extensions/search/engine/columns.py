@@ -28,7 +28,9 @@ from raftkv.extensions.search.language.words import PIECE_BYTES, indexed_tags, l
 from raftkv.extensions.search.model import Field
 
 SORTED_BYTES_MAX: Final = 256
-"""Strings are sorted by this many of their first bytes."""
+"""A column keeps so many of the first bytes of a string, for sorting (`sort_values.py`)."""
+_NORMALIZED_BYTES_MAX: Final = 4 * SORTED_BYTES_MAX
+"""The lower case of these bytes is longer than SORTED_BYTES_MAX, even without a character that the cut has broken."""
 
 WEIGHT_MAX: Final = 1e30
 """Weights and weighted scores are capped, so that no score overflows."""
@@ -116,12 +118,16 @@ class TermColumn(Column):
         self._stop_words = schema.stop_words
 
     def add(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
-        first = self._string(values[0])[:SORTED_BYTES_MAX]
+        first = self.sort_string(values[0], _NORMALIZED_BYTES_MAX)[:SORTED_BYTES_MAX]
         self.present.append(row.number)
-        self.sort_values.append(lowered(first) if self.field.is_normalized else first)
+        self.sort_values.append(first)
         row.size += _STRING_OVERHEAD_BYTES + len(first)
         add = self._add_texts if self.field.kind == "TEXT" else self._add_tags
         return add(row, [] if self.field.no_index else values, pace)
+
+    def sort_string(self, value: object, bytes_max: int | None = None) -> bytes:
+        text = self._string(value)[:bytes_max]
+        return lowered(text) if self.field.is_normalized else text
 
     def _add_tags(self, row: NewRow, values: list[Any], pace: SlicePace) -> Steps[None]:
         for value in map(self._string, values):

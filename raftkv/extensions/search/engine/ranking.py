@@ -14,7 +14,9 @@ from typing import Any
 import numpy as np
 
 from raftkv import Steps
+from raftkv.extensions.search.engine.columns import SORTED_BYTES_MAX
 from raftkv.extensions.search.engine.segment import IndexSegment
+from raftkv.extensions.search.engine.sort_values import SortValues
 from raftkv.extensions.search.engine.terms import Integers
 from raftkv.extensions.search.engine.vectors import Floats
 from raftkv.extensions.search.language.pace import SlicePace
@@ -28,7 +30,8 @@ _Run = Iterator[tuple[Any, int, bytes, IndexSegment, int]]
 
 
 class Ranking:
-    def __init__(self, count: int, descending: bool) -> None:
+    def __init__(self, count: int, descending: bool, sort_values: SortValues) -> None:
+        self._sort_values = sort_values
         self._count = count
         self._descending = descending
         self._added_rows: list[Integers] = []
@@ -57,7 +60,7 @@ class Ranking:
             return
         for start in range(0, len(rows), STRINGS_PER_RUN):
             part = slice(start, start + STRINGS_PER_RUN)
-            self._add_strings(segment, rows[part], [values[slot] for slot in slots[part].tolist()])
+            yield from self._add_strings(segment, rows[part], [values[slot] for slot in slots[part].tolist()])
             if pace.spend(len(rows[part]) / 2):
                 yield
 
@@ -71,12 +74,21 @@ class Ranking:
         without_value = heapq.merge(*self._runs_without_value, reverse=self._descending)
         return (entry[-2:] for entry in islice(chain(with_value, without_value), self._count))
 
-    def _add_strings(self, segment: IndexSegment, rows: Integers, values: list[bytes]) -> None:
-        order = segment.key_order.ranks(rows).argsort().tolist()
-        order.sort(key=values.__getitem__)
-        best = (order[::-1] if self._descending else order)[: self._count]
+    def _add_strings(self, segment: IndexSegment, rows: Integers, values: list[bytes]) -> Steps[None]:
+        """`values`: the beginnings of the strings. Rows that begin like the last of the best ones may overtake it."""
+        by_key = segment.key_order.ranks(rows).argsort().tolist()
+        best = self._best_strings(by_key, values)
+        if cut := {values[at] for at in best if len(values[at]) == SORTED_BYTES_MAX}:
+            for at in by_key:
+                if values[at] in cut:
+                    values[at] = yield from self._sort_values.completed(segment, int(rows[at]), values[at])
+            best = self._best_strings(by_key, values)
         self._added_rows.append(rows[best])
         self._runs.append(_run(segment, rows[best], [values[at] for at in best]))
+
+    def _best_strings(self, by_key: list[int], values: list[bytes]) -> list[int]:
+        order = sorted(by_key, key=values.__getitem__)
+        return (order[::-1] if self._descending else order)[: self._count]
 
     def _best(self, segment: IndexSegment, rows: Integers, values: Floats) -> _Run:
         if len(rows) > self._count + SURPLUS_ROWS_MIN:

@@ -26,6 +26,7 @@ from raftkv.extensions.search.engine.neighbors import VectorScan
 from raftkv.extensions.search.engine.ranking import Ranking
 from raftkv.extensions.search.engine.scoring import Scoring
 from raftkv.extensions.search.engine.segment import IndexSegment, Snapshot
+from raftkv.extensions.search.engine.sort_values import SortValues
 from raftkv.extensions.search.engine.vectors import Floats
 from raftkv.extensions.search.language.grammar import TOKENS_MAX, check_limit, shown
 from raftkv.extensions.search.language.pace import SlicePace
@@ -61,7 +62,10 @@ def search(index: SearchIndex, request: SearchRequest, memory: _Reservation) -> 
     try:
         with memory() as reserve:
             loader = HitLoader(index, request, query.distances, pace, reserve)
-            return (yield from _Search(index, request, query, pace, loader, memory).run())
+            sort_values = SortValues(
+                index, None if request.sort_by in query.distances else request.sort_by, pace, reserve
+            )
+            return (yield from _Search(index, request, query, pace, loader, sort_values, memory).run())
     finally:
         index.open_searches -= 1
 
@@ -119,6 +123,7 @@ class _Search:
         query: Query,
         pace: SlicePace,
         loader: HitLoader,
+        sort_values: SortValues,
         memory: _Reservation,
     ) -> None:
         self._index = index
@@ -126,6 +131,7 @@ class _Search:
         self._query = query
         self._pace = pace
         self._loader = loader
+        self._sort_values = sort_values
         self._memory = memory
         self._in_keys = None if request.in_keys is None else frozenset(request.in_keys)
         self._count = _ALL if request.count is None else request.count
@@ -147,25 +153,28 @@ class _Search:
 
     def _attempt(self, snapshot: Snapshot, runners_up: int, reserve: Reserve) -> Steps[bytes | list[bytes] | None]:
         reserve(sum(map(len, snapshot.values())))
-        ranking = Ranking(self._count + runners_up, self._descending)
+        self._sort_values.has_lost = False
+        ranking = Ranking(self._count + runners_up, self._descending, self._sort_values)
         measures = yield from self._rank_all(snapshot, ranking, runners_up, reserve)
         total = sum(each.matches for each in measures.values())
         count = min(total, self._count)
 
         pages = _Pages(self._request.result_bytes_max, reserve)
-        is_complete = True
+        is_complete = not self._sort_values.has_lost
         for rank, (segment, row) in enumerate(ranking.merged()):
             if rank >= count and (is_complete or not self._loader.has_room):
                 break
+            sort_value = yield from self._sort_values.of(segment, row)
+            is_complete = is_complete and not self._sort_values.has_lost
             if not is_complete:
                 if not (yield from self._loader.prefetch(segment, row)):
                     break
             elif self._query.nearest is None and not self._request.loads_rank(rank):
-                pages.add(self._hit(segment, row, measures[segment], self._loader.blank()))
+                pages.add(self._hit(segment, row, measures[segment], self._loader.blank(), sort_value))
             elif (values := (yield from self._loader.values(segment, row))) is None:
                 is_complete = False
             else:
-                pages.add(self._hit(segment, row, measures[segment], values))
+                pages.add(self._hit(segment, row, measures[segment], values, sort_value))
             if self._pace.spend(5 + len(self._loader.distances)):
                 yield
         if not is_complete:
@@ -234,7 +243,14 @@ class _Search:
         distances = {name: each[ranked] for name, each in distances.items()}
         return _Measures(len(rows), ranked.data, None if scores is None else scores[ranked], distances)
 
-    def _hit(self, segment: IndexSegment, row: int, measures: _Measures, values: dict[bytes, bytes]) -> Hit:
+    def _hit(
+        self,
+        segment: IndexSegment,
+        row: int,
+        measures: _Measures,
+        values: dict[bytes, bytes],
+        sort_value: float | bytes | None,
+    ) -> Hit:
         at = bisect_left(measures.rows, row)
         distances = {name: each.item(at) for name, each in measures.distances.items() if not math.isnan(each[at])}
         for name, source in self._loader.distances.items():
@@ -247,7 +263,7 @@ class _Search:
             key=segment.keys[row],
             row=0,
             score=0.0 if measures.scores is None else measures.scores.item(at),
-            sort_value=None if sort_by is None else distances.get(sort_by, _sort_value(segment, row, sort_by)),
+            sort_value=None if sort_by is None else distances.get(sort_by, sort_value),
             distance=None if nearest is None else distances[nearest.distance_name],
             values=values,
         )
@@ -267,14 +283,6 @@ class _Search:
             row = seen_rows.get(segment.number, 0) - 1
             stop = seen_rows[segment.number] = len(segment.alive)
             while self._loader.has_room and (row := segment.alive.find(True, row + 1, stop)) >= 0:
+                yield from self._sort_values.of(segment, row)
                 if not (yield from self._loader.prefetch(segment, row)):
                     return
-
-
-def _sort_value(segment: IndexSegment, row: int, field: bytes) -> float | bytes | None:
-    column = segment.columns.get(field)
-    if column is None:
-        return None
-    slot = bisect_left(column.present, row)
-    has_value = slot < len(column.present) and column.present[slot] == row
-    return column.sort_values[slot] if has_value else None

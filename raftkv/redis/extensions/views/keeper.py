@@ -43,12 +43,14 @@ RETRY_MS_MAX: Final = 60_000
 class ViewSlot:
     """live: None until it is opened, after a failure, and if the catalog entry has no view.
     stopped: after a build that did not fit into memory, an empty view that answers partial queries.
+    is_new: whether its catalog entry has just been made, so that no client can have seen the whole view.
     room_bytes: the room for views when the build began. After it has stopped, the room that the next one waits for.
     """
 
     id: ViewId
     database: _DatabaseViews
     wanted_ms: int
+    is_new: bool
     live: LiveView | None = None
     is_opened: bool = False
     failures: int = 0
@@ -141,6 +143,9 @@ class ViewKeeper(Views):
         self._closing: deque[tuple[Iterator[None], int]] = deque()
         """The steps that free a view, and its size."""
 
+        self._followed: list[object] = []
+        """`_contents_of` each database at the last tick, if the member had its catalogs then."""
+
     # ---- which views exist
 
     def on_tick(self, now_ms: int) -> None:
@@ -149,6 +154,8 @@ class ViewKeeper(Views):
         for db in keyspace.databases:
             if db.catalog.entries or db.number in keyspace.catalog_copies or db.number in self._databases:
                 self._follow_catalog(db)
+        if self.has_catalogs():
+            self._followed = [*map(_contents_of, keyspace.databases)]
 
     def _follow_catalog(self, db: Database) -> None:
         catalog = db.keyspace.catalog_copies.get(db.number, db.catalog)
@@ -182,7 +189,8 @@ class ViewKeeper(Views):
         if (views := self._databases.get(db.number)) is None:
             views = self._databases[db.number] = _DatabaseViews(db, self._schedule)
         if (slot := views.slots.get(view_id)) is None:
-            slot = views.slots[view_id] = ViewSlot(view_id, views, self.now_ms)
+            is_new = bool(self._followed) and self._followed[db.number] is _contents_of(db)
+            slot = views.slots[view_id] = ViewSlot(view_id, views, self.now_ms, is_new)
         slot.wanted_ms = self.now_ms
         if not slot.is_opened and self._may_open(slot):
             self._loading[slot] = None
@@ -279,6 +287,7 @@ class ViewKeeper(Views):
                     self._schedule(slot)
             if slot in self._loading and slot.is_opened and (live is None or live.is_filled):
                 del self._loading[slot]
+                slot.is_new = False
                 slot.database.changes += 1
             return
         self._retry_later(slot)
@@ -288,6 +297,7 @@ class ViewKeeper(Views):
         room_bytes = self.memory.room_for_views()
         if room_bytes < 2 * self.memory.allowance_bytes and (old := self.predecessor_of(slot)) is not None:
             self._close(slot.database.slots.pop(old.id))
+            slot.is_new = False
             return True
         return room_bytes >= 0
 
@@ -368,6 +378,11 @@ class ViewKeeper(Views):
         with self._keyspace().meter.contained("the size of a view"):
             return 0 if slot.live is None else slot.live.view.size_bytes()
         return 0
+
+
+def _contents_of(db: Database) -> object:
+    """Return an object that is replaced when all keys are, as by a snapshot, SWAPDB or a move."""
+    return db.hashes
 
 
 def _run_timer(slot: ViewSlot, host: ProcedureHost) -> Steps[None]:

@@ -89,7 +89,7 @@ class ViewQueries:
             return "loading"
         if live.is_filled:
             live.reader.progress = 1.0 if slot.id == query.view else progress
-        may_run = live.is_current or (query.is_partial and live.is_loading and not live.is_updating)
+        may_run = live.is_current or (query.is_partial and slot.is_new and live.is_loading and not live.is_updating)
         if may_run:
             return self._run_slice(db, live, query)
         return "loading" if live.is_loading else "running"

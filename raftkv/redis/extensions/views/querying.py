@@ -2,7 +2,7 @@
 
 If a shard answers that its view is being built, its other members are asked, each with linearizable reads of its own.
 The next ordinary read confirms that the shard still owns the keys of such a result. Only if no member has the view may
-its predecessor answer. A partial result is the last resort.
+its predecessor answer. A partial result is the last resort, and only for the first build of a view.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class QueryRun:
             if states == {"done"}:
                 return [self._results[group] for group in answers]
             self._check_time(VIEW_LOADING if "loading" in states else QUERY_TIMED_OUT)
-            if "loading" in states and not query.is_partial and self._host.now_ms() >= self._ask_ms:
+            if "loading" in states and self._host.now_ms() >= self._ask_ms:
                 yield from self._ask_other_members()
             elif "running" not in states:
                 yield PAUSE
@@ -85,7 +85,7 @@ class QueryRun:
         while True:
             progress[group] = self._query.progress[group]
             try:
-                answers = yield from _read(replace(self._query, progress=progress), member)
+                answers = yield from _read(replace(self._query, progress=progress, is_partial=False), member)
             except Refused as refused:
                 if not isinstance(refused.reply, Failure):
                     raise
