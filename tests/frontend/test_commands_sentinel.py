@@ -1,10 +1,10 @@
-"""SENTINEL and its `+switch-master` event: compared with a real sentinel and a real redis-server, and during a
-failover."""
+"""SENTINEL and its events: compared with a real sentinel and a real redis-server, and during a failover."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -243,7 +243,102 @@ def test_subscribers_hear_of_a_new_leader(three: Cluster, shown: Callable[[Any],
     text = f"kv 127.0.0.1 7001 {new.replace(':', ' ')}".encode()
     assert client.receive() == shown([b"message", b"+switch-master", text])
     assert client.receive() == shown([b"pmessage", b"*", b"+switch-master", text])
+    text = about(7001, leader=int(new[-4:]))
+    assert client.receive() == shown([b"message", b"+slave", text])
+    assert client.receive() == shown([b"pmessage", b"*", b"+slave", text])
+    assert client.receive() == shown([b"pmessage", b"*", b"+sdown", text])
     assert client.is_silent
+
+
+def about(port: int, leader: int = 7001) -> bytes:
+    return f"slave 127.0.0.1:{port} 127.0.0.1 {port} @ kv 127.0.0.1 {leader}".encode()
+
+
+def listening(cluster: Cluster) -> Client:
+    client = cluster.connect()
+    client.ask("psubscribe *")
+    return client
+
+
+def events(client: Client) -> list[tuple[bytes, bytes]]:
+    heard = []
+    while not client.is_silent:
+        heard.append(tuple(client.receive()[2:]))
+    return heard
+
+
+def hang(cluster: Cluster, member: int) -> None:
+    """Let a member be silent, with its links open, until it is taken out of `cut_off`."""
+    links, heard_ms = cluster.frontend.links, cluster.now_ms
+    get, silent = links.get, SimpleNamespace(**vars(links.get(member)) | {"heard_ms": heard_ms})
+    links.get = lambda peer: silent if peer == member and member in cluster.cut_off else get(peer)
+    cluster.cut_off = {member}
+
+
+def test_subscribers_hear_that_a_follower_is_gone_and_back(three: Cluster) -> None:
+    client = listening(three)
+    three.kill(3)
+    three.advance(600, step_ms=50)
+    assert events(client) == [(b"+sdown", about(7003))]
+    three.cut_off_only(set())
+    three.advance(600, step_ms=50)
+    assert events(client) == [(b"-sdown", about(7003))]
+
+
+@pytest.mark.slow
+def test_a_follower_that_hangs_is_down_after_the_limit(three: Cluster) -> None:
+    client, asker = listening(three), three.connect(resp3=True)
+    limit_ms = int(asker.ask("sentinel master kv")[b"down-after-milliseconds"])
+    hang(three, 3)
+    three.advance(limit_ms - 100, step_ms=50)
+    assert (events(client), ports(asker.ask("sentinel replicas kv"))[7003]) == ([], b"slave")
+    three.advance(700, step_ms=50)
+    assert events(client) == [(b"+sdown", about(7003))]
+    assert ports(asker.ask("sentinel replicas kv"))[7003] == b"s_down,slave"
+    assert ports(asker.ask("sentinel sentinels kv"))[7003] == b"s_down,sentinel"
+    assert asker.ask("sentinel ckquorum kv").text.startswith("OK 2 usable")
+
+
+@pytest.mark.slow
+def test_a_leader_that_hangs_is_down_when_its_successor_is_announced(three: Cluster) -> None:
+    client, asker = listening(three), three.connect(resp3=True)
+    hang(three, 1)
+    assert client.wait()[2] == b"+switch-master"
+    text = about(7001, leader=int(asker.ask("sentinel get-master-addr-by-name kv")[1]))
+    assert events(client) == [(b"+slave", text), (b"+sdown", text)]
+    assert ports(asker.ask("sentinel replicas kv"))[7001] == b"s_down,slave"
+    three.cut_off_only(set())
+    three.advance(600)
+    assert events(client) == [(b"-sdown", text)]
+
+
+def test_a_leader_that_hands_over_is_not_down(three: Cluster) -> None:
+    client = listening(three)
+    assert three.connect(at=1).ask("raft.transfer_leader 3") == OK
+    three.advance(600, step_ms=50)
+    assert events(client) == [(b"+switch-master", b"kv 127.0.0.1 7001 127.0.0.1 7003"), (b"+slave", about(7001, 7003))]
+
+
+def test_a_follower_that_is_removed_is_announced_as_down(three: Cluster) -> None:
+    client = listening(three)
+    assert three.connect(at=1).ask("raft.node remove 3") == OK
+    three.advance(600, step_ms=50)
+    assert events(client) == [(b"+sdown", about(7003))]
+
+
+@pytest.mark.long
+@pytest.mark.redis
+def test_a_real_sentinel_words_its_events_alike() -> None:
+    with contextlib.ExitStack() as stack:
+        master = stack.enter_context(start_redis_server("--repl-diskless-sync-delay", "0"))
+        with start_redis_server("--replicaof", "127.0.0.1", str(master)) as replica:
+            with RespConnection(replica) as redis:
+                wait_until("it follows", lambda: b"master_link_status:up" in redis.call(b"INFO", b"replication"))
+            asked = stack.enter_context(RespConnection(stack.enter_context(start_redis_sentinel(master))))
+            wait_until("it knows the replica", lambda: asked.call(b"SENTINEL", b"REPLICAS", b"mymaster"))
+            asked.call(b"SENTINEL", b"SET", b"mymaster", b"down-after-milliseconds", b"1500")
+            asked.call(b"SUBSCRIBE", b"+sdown")
+        assert asked.receive() == [b"message", b"+sdown", about(replica, master).replace(b"kv", b"mymaster")]
 
 
 def test_subscribing_notes_the_present_leader(three: Cluster) -> None:

@@ -174,7 +174,8 @@ def test_without_a_leader_only_plain_messages_are_published(make_cluster):
     cluster.advance(3000)
     *_, executed, written, published = client.pipeline(*lines_of(TRANSACTION, PLAIN))
     assert (type(executed), type(written), published) == (Error, Error, 1)
-    assert heard(cluster, subscriber) == [b"first", b"1"]
+    member_3_is_down = b"slave 127.0.0.1:7003 127.0.0.1 7003 @ mymaster 127.0.0.1 7001"
+    assert heard(cluster, subscriber) == [b"first", member_3_is_down, b"1"]
 
 
 def test_a_client_can_log_in_and_write_without_reading(cluster, client):

@@ -1,5 +1,5 @@
 """The Node clients node-redis and ioredis with real members. They use every data type and all ways to find the leader,
-and the leader is killed.
+and the leader is killed or stopped.
 
 The scripts in node/ are tests for Node's own test runner. Python starts the members for them. The clients are installed
 once, in the versions of node/package-lock.json.
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
@@ -137,4 +138,27 @@ def test_clients_that_know_more_go_over_to_the_next_leader(
         leader.kill()
         running.wait_progress()
         leader.start()
+        check(running)
+
+
+def test_sentinel_clients_leave_a_leader_that_hangs(
+    scripts: Path, cluster: Cluster, leader: Member, follower: Member
+) -> None:
+    """A stopped process resets no connection, so the clients depend on the events of their sentinel."""
+    kinds = ("node-redis-sentinel", "ioredis-sentinel")
+    with Running(scripts, kinds, cluster, first=follower) as running:
+        running.wait_progress()
+        leader.pause()
+        try:
+            due_s = time.monotonic() + 15
+            with cluster.wait_leader([member for member in cluster if member is not leader]).client() as client:
+                before = {kind: int(client("GET", kind)) for kind in kinds}
+                wait_until(
+                    "both write again",
+                    lambda: all(int(client("GET", kind)) > value + 10 for kind, value in before.items()),
+                    due_s - time.monotonic(),
+                )
+            print(f"\nwriting again after {time.monotonic() - due_s + 15:.1f} s")  # with `pytest -s`
+        finally:
+            leader.resume()
         check(running)

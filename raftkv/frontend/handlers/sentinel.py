@@ -14,6 +14,7 @@ from raftkv.commands.replies import Error, NullArray, Reply, Simple, printable
 from raftkv.frontend.cluster_view import PeerView, host_and_port, known_peers, node_id, own_view, peers, when_led
 from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.no_reply import NoReply
+from raftkv.frontend.parts.pubsub.leader_watch import DOWN_AFTER_MS
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.redis.handlers.arguments import integer
 from raftkv.settings import join_address
@@ -115,18 +116,19 @@ def _instance(frontend: Frontend, name: str, member: int, kind: str, silence_ms:
     """silence_ms: the time since this member has heard the other one. None: it is not connected. Members send something
     all the time, so any message counts as the answer to a ping."""
     host, port = host_and_port(frontend.client_address_of(member))
+    flags = f"s_down,{kind}" if frontend.publishing.leader_watch.is_down(member) else kind
     return {
         "name": name,
         "ip": host,
         "port": port,
         "runid": node_id(frontend.cluster_id, member),
-        "flags": kind if silence_ms is not None else f"s_down,{kind},disconnected",
+        "flags": flags if silence_ms is not None else f"{flags},disconnected",
         "link-pending-commands": 0,
         "link-refcount": 1,
         "last-ping-sent": 0,
         "last-ok-ping-reply": silence_ms or 0,
         "last-ping-reply": silence_ms or 0,
-        "down-after-milliseconds": frontend.settings.raft.election_timeout_ms_max,
+        "down-after-milliseconds": DOWN_AFTER_MS,
     }
 
 
@@ -151,7 +153,8 @@ def _is_name(client: ClientState, name: bytes) -> bool:
 def check_quorum(client: ClientState, argv: list[bytes]) -> Reply:
     if not _is_name(client, argv[2]):
         return NO_SUCH_MASTER
-    usable = 1 + sum(peer.is_connected for peer in peers(client.frontend))
+    is_down = client.frontend.publishing.leader_watch.is_down
+    usable = 1 + sum(not is_down(peer.id) for peer in peers(client.frontend))
     if usable >= client.frontend.replica.status().quorum:
         return Simple(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
     return Error(

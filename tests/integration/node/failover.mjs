@@ -39,6 +39,7 @@ const KINDS = {
       tls,
       sentinelTLS: tls,
       enableTLSForSentinelMode: Boolean(tls),
+      failoverDetector: true,
       lazyConnect: true,
       retryStrategy: () => 50,
       maxRetriesPerRequest: null,
