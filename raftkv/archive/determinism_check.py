@@ -6,8 +6,7 @@ from collections import Counter
 from functools import partial
 from typing import Final
 
-from raftkv.archive.replay import ArchivedEntry
-from raftkv.group.state import ReplicatedState
+from raftkv.group.state import LoggedEntry, ReplicatedState
 from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.determinism.load_check import refusals_at_load
 from raftkv.machine.determinism.mistakes import Mistake
@@ -46,7 +45,7 @@ class DeterminismCheck:
                 for mistake in write.suspected:
                     self._is_certain.setdefault(mistake, machine.version == 1)
 
-    def try_writes(self, state: ReplicatedState, archived: ArchivedEntry) -> None:
+    def try_writes(self, state: ReplicatedState, archived: LoggedEntry) -> None:
         batch, trials, version = archived.batch, self._trials, state.system_machine.own_version
         if batch is None or trials is None or version < state.machine.version:
             return

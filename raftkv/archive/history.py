@@ -14,10 +14,11 @@ from typing import Final
 
 import msgspec
 
-from raftkv.archive.replay import ArchivedEntry, Replay
+from raftkv.archive.replay import Replay
 from raftkv.archive.search import Sent, moves_keys, writes_in
 from raftkv.archive.transactions import changes_in
 from raftkv.group.moments import US_PER_MS
+from raftkv.group.state import LoggedEntry
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
@@ -62,7 +63,7 @@ class _Keys:
 
 
 def changes_of_keys(
-    replay: Replay, entries: Iterable[ArchivedEntry], fits: Callable[[bytes], bool]
+    replay: Replay, entries: Iterable[LoggedEntry], fits: Callable[[bytes], bool]
 ) -> Iterator[PastChange]:
     """Yield the changes of the keys that `fits` accepts."""
     changes = changes_of(replay.machine)
@@ -76,9 +77,7 @@ def changes_of_keys(
             yield from _explained(archived, context, list(writes), replay.machine)
 
 
-def _applied(
-    replay: Replay, entries: Iterable[ArchivedEntry]
-) -> Iterator[tuple[ArchivedEntry, Context, Iterator[Sent]]]:
+def _applied(replay: Replay, entries: Iterable[LoggedEntry]) -> Iterator[tuple[LoggedEntry, Context, Iterator[Sent]]]:
     """Apply each entry. Also yield its writes, with those of the branches that it has executed."""
     originals: dict[int, Prepared] = {}  # the rounds in which effects have replaced the commands
     for archived in entries:
@@ -102,7 +101,7 @@ def _applied(
 
 
 def _explained(
-    archived: ArchivedEntry, context: Context, writes: list[Sent], machine: StateMachine
+    archived: LoggedEntry, context: Context, writes: list[Sent], machine: StateMachine
 ) -> Iterator[PastChange]:
     """Yield the changes of one entry, in the order of its commands. Entries of `notify-stream` are left out."""
     change = partial(PastChange, context.index, archived.moment_us)
@@ -122,7 +121,7 @@ def _explained(
         yield change(unnamed, "", _first_of(writes, [_SCRIPTS]))
 
 
-def removals(replay: Replay, entries: Iterable[ArchivedEntry], machine: RedisMachine) -> Iterator[PastChange]:
+def removals(replay: Replay, entries: Iterable[LoggedEntry], machine: RedisMachine) -> Iterator[PastChange]:
     """Yield each FLUSHALL and its relatives, and the beginning of each time in which many keys went. Keys that expire
     or move to another group do not count."""
     databases, meter = machine.keyspace.databases, machine.keyspace.meter

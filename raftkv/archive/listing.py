@@ -14,8 +14,9 @@ from raftkv.archive.history import PastChange, changes_of_keys, removals
 from raftkv.archive.merging import check_whole
 from raftkv.archive.moments import described, entry_name, shown_date
 from raftkv.archive.reader import ArchiveReader, files_to
-from raftkv.archive.replay import NEVER, ArchivedEntry, Gap, Moment, Replay, entries_to
+from raftkv.archive.replay import NEVER, Gap, Moment, Replay, entries_to
 from raftkv.errors import InvalidRequest, StorageCorrupt
+from raftkv.group.state import LoggedEntry
 from raftkv.redis.machine import RedisMachine
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable
@@ -85,7 +86,7 @@ class ChangeListing:
         else:
             self._on_line(_line(group, change).text)
 
-    def _entries(self, archive: Archive, replay: Replay, first: Moment, last: Moment) -> Iterator[ArchivedEntry]:
+    def _entries(self, archive: Archive, replay: Replay, first: Moment, last: Moment) -> Iterator[LoggedEntry]:
         """Yield the entries behind `replay`, up to `last` or to a gap."""
         after = replay.state.applied
         try:
@@ -146,7 +147,7 @@ def _check_range(archive: Archive, first: Moment, last: Moment) -> None:
 
 
 def _changes(
-    replay: Replay, entries: Iterator[ArchivedEntry], fits: Callable[[bytes], bool] | None
+    replay: Replay, entries: Iterator[LoggedEntry], fits: Callable[[bytes], bool] | None
 ) -> Iterator[PastChange]:
     if fits is None and isinstance(replay.machine, RedisMachine):
         return removals(replay, entries, replay.machine)

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 
 from raftkv.archive.archives import ClusterArchives
 from raftkv.archive.backup import fetched_size
 from raftkv.archive.descriptions import extent_of, next_backup
 from raftkv.archive.plan import FoundCommand
-from raftkv.archive.replay import ArchivedEntry, MachineFor, Moment, Replay, entries_to
+from raftkv.archive.replay import MachineFor, Moment, Replay, entries_to
 from raftkv.archive.reporter import Reporter
 from raftkv.archive.search import Sent, first_part, what_is_at
 from raftkv.archive.transactions import has_changes_after, oldest_executed_at
 from raftkv.errors import InvalidRequest, ReplayDiffers, StorageCorrupt
+from raftkv.group.rewind import EntriesAfter
 from raftkv.machine.interface import StateMachine
 from raftkv.storage.archive import Archive, archives_in, unreadable
 from raftkv.storage.fetcher import Fetcher
@@ -72,7 +74,7 @@ class ArchiveReader:
             raise InvalidRequest(f"this moment is older than the archive, which reaches {extent_of(archive)}")
         for backup in reversed(backups):
             try:
-                later = entries_to(self.files, archive, backup.last, Moment(), lambda: None)
+                later = partial(entries_to, self.files, archive, moment=Moment(), on_file=lambda: None)
                 return self.loaded(backup.path, later)
             except StorageCorrupt as error:
                 damage = str(error).partition(". What to do")[0]
@@ -80,7 +82,7 @@ class ArchiveReader:
                 self.reporter.warn(f"{damage}. The backup before it is used instead")
         raise StorageCorrupt(f"{damage}. There is no older backup{next_backup(archive, backups[-1].last)}")
 
-    def loaded(self, path: str, later: Iterable[ArchivedEntry] = ()) -> Replay:
+    def loaded(self, path: str, later: EntriesAfter = lambda _index: iter(())) -> Replay:
         try:
             size_bytes = fetched_size(self.files, path, self.reporter)
         except OSError as error:

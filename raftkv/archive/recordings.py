@@ -9,11 +9,11 @@ from functools import partial
 from typing import NamedTuple
 
 from raftkv.archive.archives import ClusterArchives
-from raftkv.archive.replay import NEVER, ArchivedEntry, Moment, entries_to
+from raftkv.archive.replay import NEVER, Moment, entries_to
 from raftkv.datadir import origin
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.group.state import commands_of
+from raftkv.group.state import LoggedEntry, commands_of
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
 from raftkv.storage.archive import archives_in
@@ -38,7 +38,7 @@ class Recording(NamedTuple):
 
     name: str
     snapshots: list[str | None]
-    entries_after: Callable[[int], Iterator[ArchivedEntry]]
+    entries_after: Callable[[int], Iterator[LoggedEntry]]
     machine: str = ""
     founders: Membership = Membership.founding({})
 
@@ -98,11 +98,11 @@ class _StoredLog:
         for batch in LogScan(self._files, self._directory).batches():
             yield from (batch.content_of(frame) for frame in batch.frames if frame[0] == ENTRY)
 
-    def entries_after(self, after: int) -> Iterator[ArchivedEntry]:
+    def entries_after(self, after: int) -> Iterator[LoggedEntry]:
         digests, skipped = DigestLog(self._files, self._directory), SkippedEntries(self._files, self._directory).terms
         for entry in self._written():
             index, term = entry.index, entry.term
             if index == after + 1 and (self._older_terms.get(index) == term or self._index.has((index, term))):
                 after, is_skipped = index, skipped.get(index) == term
                 commands = commands_of(entry, is_skipped=is_skipped)
-                yield ArchivedEntry(entry, commands, is_skipped, digests.digests_of(index, term))
+                yield LoggedEntry(entry, commands, is_skipped, digests.digests_of(index, term))

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
+from functools import partial
 from itertools import chain
-from typing import Final, NamedTuple, Self
+from typing import Final, Self
 
 import msgspec
 
@@ -18,14 +19,14 @@ from raftkv.errors import StorageCorrupt, WrongMachine
 from raftkv.group.log_time import LogTime
 from raftkv.group.machine_start import record_of_snapshot, records_of, start_machine
 from raftkv.group.moments import US_PER_MS
+from raftkv.group.rewind import EntriesAfter, Rewinder, Snapshot
 from raftkv.group.snapshots.slices import Slices, all_slices
-from raftkv.group.state import ReplicatedState, commands_of, moment_of_batch
+from raftkv.group.state import LoggedEntry, ReplicatedState, commands_of
 from raftkv.group.system.machine_record import MachineRecord
-from raftkv.machine.interface import Batch, Context, StateMachine
+from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.machine.return_values import snapshot_slices
 from raftkv.raft.membership import Membership
-from raftkv.raft.messages import Entry
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.registry import Registry
@@ -92,39 +93,20 @@ class Moment(msgspec.Struct, frozen=True):
         return (file.date_ms + 1) * US_PER_MS <= self.last_us + 1 and (file.last, NEVER) <= (self.index, self.commands)
 
 
-class ArchivedEntry(NamedTuple):
-    """An entry of the archive. batch: its commands, or None. is_skipped: see `datadir/skipped_entries.py`."""
-
-    entry: Entry
-    batch: Batch | None
-    is_skipped: bool
-    digests: dict[str, int] | None = None
-    """What its replay must give (`group/changes/`). None: it is not checked."""
-
-    @property
-    def moment_us(self) -> int:
-        """0 for an entry without commands."""
-        return 0 if self.batch is None else moment_of_batch(self.batch)
-
-    @property
-    def date_ms(self) -> int:
-        return self.moment_us // US_PER_MS
-
-
 class Gap(StorageCorrupt):
     """The archive lacks the next entry, or its file is damaged. All entries before it are sound."""
 
 
-def entries_in(part: LogPart, after: int = 0) -> Iterator[ArchivedEntry]:
+def entries_in(part: LogPart, after: int = 0) -> Iterator[LoggedEntry]:
     """Yield the entries of a log file that come after this index."""
     for entry in part.entries[max(0, after + 1 - part.entries[0].index) :]:
         is_skipped = entry.index in part.skipped
-        yield ArchivedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped, part.digests.get(entry.index))
+        yield LoggedEntry(entry, commands_of(entry, is_skipped=is_skipped), is_skipped, part.digests.get(entry.index))
 
 
 def entries_to(
     files: Files, archive: Archive, after: int, moment: Moment, on_file: Callable[[], object]
-) -> Iterator[ArchivedEntry]:
+) -> Iterator[LoggedEntry]:
     """Yield the entries after this index, up to `moment` or to the end of the archive. Raises Gap."""
     damage: list[tuple[ArchivedFile, StorageCorrupt]] = []
     for file, read in read_logs(files, [each for each in archive.logs if each.last > after]):
@@ -149,7 +131,7 @@ def entries_to(
         raise Gap(next(reasons, f"{archive.directory} lacks the entries {after + 1} to {missing_until}"))
 
 
-def _cut(archived: ArchivedEntry, commands: int) -> ArchivedEntry:
+def _cut(archived: LoggedEntry, commands: int) -> LoggedEntry:
     """Keep only so many commands. The digests are those of the whole entry."""
     if archived.batch is None or len(archived.batch.commands) <= commands:
         return archived
@@ -163,29 +145,40 @@ def empty_state(machine: StateMachine, records: Iterable[MachineRecord], members
     return ReplicatedState(machine, system, members, LogTime(machine, lambda _what, _error: None, 0), Meter())
 
 
-def apply_archived(state: ReplicatedState, archived: ArchivedEntry) -> Context:
-    state.changes.expected = archived.digests
-    if archived.batch is None:
-        return state.apply_without_commands(archived.entry, tells_machine=not archived.is_skipped)
-    return state.apply(archived.entry, archived.batch, ())[1]
+def snapshot_in(files: Files, path: str) -> Snapshot:
+    """Describe a backup for a rewind."""
+
+    def slices() -> Slices:
+        with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
+            yield from file.slices()
+
+    with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
+        return Snapshot(file.meta, slices)
 
 
 class Replay:
     """A replicated state outside of any member. It begins with the backup at `path`."""
 
     def __init__(
-        self, files: Files, path: str, machine_for: MachineFor, on_bytes: OnBytes, later: Iterable[ArchivedEntry] = ()
+        self,
+        files: Files,
+        path: str,
+        machine_for: MachineFor,
+        on_bytes: OnBytes,
+        entries_after: EntriesAfter = lambda _index: iter(()),
     ) -> None:
-        """`later`: the entries after the backup, which are searched for options that it lacks.
+        """`entries_after`: yields the later entries. They are searched for options that the backup lacks, and read
+        again for an undo.
 
         Raises StorageCorrupt if the backup is damaged or cannot be read."""
         try:
             with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
                 self.machine = machine = machine_for(files, path)
                 record = record_of_snapshot(file.slices())
-                later_records = records_of(each.batch for each in later)
+                later_records = records_of(each.batch for each in entries_after(file.meta.index))
                 records = chain([record] if record else [], later_records)
                 self.state = empty_state(machine, records, Membership.founding({}))
+                Rewinder(self.state, partial(snapshot_in, files, path), entries_after)
                 self.state.restore_slices(file.meta, _counted(file.slices(), on_bytes))
         except OSError as error:
             raise unreadable(path, error) from error
@@ -193,10 +186,10 @@ class Replay:
         self.is_of_groups = False
         """Whether the state was merged from the snapshots of groups. Then no log index describes it."""
 
-    def apply(self, archived: ArchivedEntry) -> Context:
+    def apply(self, archived: LoggedEntry) -> Context:
         """Raises ReplayDiffers."""
         self._term = archived.entry.term
-        return apply_archived(self.state, archived)
+        return self.state.replay(archived)
 
     @property
     def meta(self) -> SnapshotMeta:

@@ -8,12 +8,13 @@ from typing import Final
 
 import msgspec
 
-from raftkv.archive.replay import ArchivedEntry, Gap, Moment, entries_in, entries_to
+from raftkv.archive.replay import Gap, Moment, entries_in, entries_to
 from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.replies import printable
 from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.group.moments import US_PER_MS
+from raftkv.group.state import LoggedEntry
 from raftkv.machine.envelope import inside_once
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
@@ -52,7 +53,7 @@ class Sent(msgspec.Struct, frozen=True):
 
 
 def writes_in(
-    archived: ArchivedEntry, machine: StateMachine, branches: Mapping[int, ExecutedBranch] | None = None
+    archived: LoggedEntry, machine: StateMachine, branches: Mapping[int, ExecutedBranch] | None = None
 ) -> Iterator[Sent]:
     """Yield the commands of an entry that may change data. raftkv's own commands are left out: they have passwords.
 
@@ -63,7 +64,7 @@ def writes_in(
 
 
 def writes_of(
-    archived: ArchivedEntry, position: int, machine: StateMachine, branch: ExecutedBranch | None
+    archived: LoggedEntry, position: int, machine: StateMachine, branch: ExecutedBranch | None
 ) -> Iterator[Sent]:
     """The same for one position."""
     assert archived.batch is not None
@@ -176,7 +177,7 @@ def first_part(files: Files, archive: Archive, flush: Sent, machine: StateMachin
     return part
 
 
-def moves_keys(archived: ArchivedEntry) -> bool:
+def moves_keys(archived: LoggedEntry) -> bool:
     """Whether an entry gives up a portion of a move, or takes one."""
     commands = archived.batch.commands if archived.batch and archived.batch.system else ()
     return any(is_change(argv, Give) or is_change(argv, Take) for argv in commands)

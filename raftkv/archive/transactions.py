@@ -15,10 +15,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from raftkv.archive.replay import NEVER, ArchivedEntry, entries_in
+from raftkv.archive.replay import NEVER, entries_in
 from raftkv.archive.search import Matcher, Sent, writes_of
 from raftkv.errors import StorageCorrupt
 from raftkv.group.moments import US_PER_MS
+from raftkv.group.state import LoggedEntry
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.machine import RedisMachine
@@ -45,7 +46,7 @@ class PastTransaction(NamedTuple):
 
     decision: AnyDecision | AnyPrepare
     archive: Archive
-    archived: ArchivedEntry
+    archived: LoggedEntry
     position: int
     branches: dict[int, ExecutedBranch]
     left_out: tuple[int, ...] = ()
@@ -76,7 +77,7 @@ def _participants(decision: TransactionChange) -> list[int]:
     return decision.groups if isinstance(decision, AnyDecision) else []
 
 
-def changes_in(archived: ArchivedEntry) -> list[tuple[int, TransactionChange]]:
+def changes_in(archived: LoggedEntry) -> list[tuple[int, TransactionChange]]:
     """Return the changes of transactions in an entry, each with its position."""
     changes = []
     for position, argv in enumerate(archived.batch.commands if archived.batch and archived.batch.system else ()):
@@ -86,7 +87,7 @@ def changes_in(archived: ArchivedEntry) -> list[tuple[int, TransactionChange]]:
     return changes
 
 
-def _backwards(files: Files, archive: Archive, first_us: int, last_us: int) -> Iterator[tuple[ArchivedEntry, Archive]]:
+def _backwards(files: Files, archive: Archive, first_us: int, last_us: int) -> Iterator[tuple[LoggedEntry, Archive]]:
     """Yield the entries between two moments, the newest first. Damage is left to those who search or replay."""
     first_ms, last_ms = first_us // US_PER_MS, last_us // US_PER_MS
     unread = min((file.last for file in archive.logs if file.date_ms > last_ms), default=NEVER)  # the newest such entry

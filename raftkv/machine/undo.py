@@ -1,13 +1,21 @@
 """How a machine has a command undone that one of raftkv's limits has stopped after a write.
 
 The machine raises `UndoNeeded`. Whoever applies the log then restores the state from before the entry, and executes the
-entry again with `Context.undone` (`group/undo.py`). This time, the machine refuses that command before it begins, and
+entry again with `Context.undone` (`group/rewind.py`). This time, the machine refuses that command before it begins, and
 defers the commands after it. So an entry needs one undo at most.
 """
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable
+from contextlib import AbstractContextManager
+from typing import Final
+
 import msgspec
+
+WRITES_UNDONE: Final = "Its writes were undone."
+"""The end of each `Undone.error`. By it, a member of another shard learns what its client has caused."""
 
 
 class Undone(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -29,3 +37,21 @@ class UndoNeeded(BaseException):
     def __init__(self, undone: Undone) -> None:
         super().__init__(undone.error)
         self.undone = undone
+
+
+class Undoing(ABC):
+    """The `inspection_part` of a machine that can raise `UndoNeeded`."""
+
+    @abstractmethod
+    def may_undo(self, names: set[bytes]) -> bool:
+        """Whether a command with one of these names, in lower case, may be or contain one that is undone."""
+
+    @abstractmethod
+    def rewinding(self, restore: Callable[[], None]) -> AbstractContextManager[None]:
+        """Call `restore`. The block then applies the log again, up to the entry that the state had reached. What only
+        this member has, such as an index, must notice none of this."""
+
+    @abstractmethod
+    def call_of(self, argv: list[bytes]) -> Hashable | None:
+        """Return a value that is equal for all calls of one script, or of one sequence of commands, with the same keys.
+        None: this command is never undone."""

@@ -12,6 +12,7 @@ from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.engine.values import type_name
 from raftkv.redis.handlers.functions import preparing_restore
 from raftkv.redis.read_deadlines import ReadDeadlines
+from raftkv.redis.rewinding import KeyspaceUndoing
 from raftkv.redis.scripting.growth import has_no_writes_flag
 
 PAGE_KEYS: Final = 256
@@ -19,7 +20,7 @@ SAMPLED_MEMBERS: Final = 5
 """The size of a collection is estimated from this many members, as in MEMORY USAGE."""
 
 
-class KeyspaceInspection(Inspection):
+class KeyspaceInspection(Inspection, KeyspaceUndoing):
     can_have_groups = True
 
     def __init__(self, keyspace: Callable[[], Keyspace], deadlines: ReadDeadlines | None) -> None:

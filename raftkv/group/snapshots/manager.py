@@ -202,10 +202,15 @@ class Snapshots(Part):
         group = self.group
         if not self._early.is_cheap(self._newest_bytes, self._grown.size_bytes, group.node.now_ms):
             return False
-        # The remedy for a wrong state is a replay from an older snapshot.
-        may_be_wrong = group.doubts_state or self.keeps_log or bool(self.code_obstacle())
         is_busy = group.is_replaying or group.is_stopping or self.end_other_walk is not None
-        return self.limits.has_room and not (may_be_wrong or is_busy or self.last_failed)
+        return self._allows_extra and not is_busy
+
+    @property
+    def _allows_extra(self) -> bool:
+        """Whether a snapshot may be taken before it is due."""
+        # The remedy for a wrong state is a replay from an older snapshot.
+        may_be_wrong = self.group.doubts_state or self.keeps_log or bool(self.code_obstacle())
+        return self.limits.has_room and not (may_be_wrong or self.last_failed)
 
     @property
     def _is_dispensable(self) -> bool:
@@ -369,6 +374,20 @@ class Snapshots(Part):
             self.taker.fail(InterruptedError(reason))
         if self.end_other_walk is not None:
             self.end_other_walk()
+
+    def begin_again(self) -> None:
+        """The state is about to be rewound. Whoever waits for the snapshot in progress gets the next one."""
+        if self.taker.in_flight and not self.taker.in_flight.made_all:
+            self._abandon()
+            self.taker.wanted = True
+        if self.end_other_walk is not None:
+            self.end_other_walk()
+
+    def shorten_replay(self) -> None:
+        """Have a snapshot taken, so that a restart need not repeat an undo."""
+        if self._allows_extra:
+            self.taker.wanted = True
+            self.wake()
 
     def chunks(self) -> list[tuple[int, SnapshotChunk]]:
         """The pieces to send now to members that need entries which the log no longer has. If there is no snapshot yet,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
+
 import msgspec
 
 from raftkv.commands.replies import Reply, unknown_command
@@ -41,6 +43,10 @@ class StateExtension:
 
     def on_machine_restored(self) -> None:
         """The state machine is restored, too."""
+
+    def rewinding(self) -> AbstractContextManager[None]:
+        """The block applies entries again (`group/rewind.py`). Forget what they note beside the state."""
+        return nullcontext()
 
     # ---- what the leader must know of a command before it enters the log
 
