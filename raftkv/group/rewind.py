@@ -11,7 +11,7 @@ snapshot in memory, from which the next rewind begins. No entry is then applied 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -57,7 +57,7 @@ class Rewinder:
         if isinstance(undoing := state.machine.inspection_part, Undoing):
             state.rewind = partial(self._rewind, undoing)
             if stored() is None:
-                with state.meter.contained("snapshot"):
+                with suppress(Exception):  # a subclass's bug is reported when the first snapshot is due
                     self._keep_in_memory(term=0)
 
     def _keep_in_memory(self, term: int) -> None:

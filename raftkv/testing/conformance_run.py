@@ -19,13 +19,14 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.commands.replies import Error, Reply
-from raftkv.errors import NonDeterministic
+from raftkv.errors import InvalidRequest, NonDeterministic
 from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.interface import Context, StateMachine, as_state_machine
 from raftkv.machine.low_level import is_low_level
 from raftkv.machine.meter import Meter
 from raftkv.machine.pipelined_reads import execute_by_kind, is_read
 from raftkv.machine.return_values import WrongReturnValue, check_nothing_returned, checked_replies
+from raftkv.machine.undo import UndoNeeded
 from raftkv.testing.conformance_log import LoggedCommands
 from raftkv.testing.failure import RuleBroken
 from raftkv.wire.resp_encode import encode
@@ -102,6 +103,8 @@ def must_not_raise(rule: str, index: int, what: object) -> Iterator[None]:
     """Around a call of the machine: an exception breaks `rule`. `what` names the call."""
     try:
         yield
+    except UndoNeeded as needed:
+        raise InvalidRequest(f"use smaller samples, because {what} is undone: {needed.undone.error}") from None
     except ContractBroken:
         raise
     except NonDeterministic as error:

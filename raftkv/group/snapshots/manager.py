@@ -78,7 +78,6 @@ class Snapshots(Part):
         self.jobs = self.receiver.jobs = self.taker.jobs
         """The waiting jobs for the job thread, in order."""
 
-        self.newest: SnapshotInfo | None = next(iter(store.list()), None)
         if len(store.list()) > settings.keep:
             # The last incarnation ended before it had removed old snapshots. If this happened again and again, they
             # would fill the disk.
@@ -105,6 +104,10 @@ class Snapshots(Part):
         self._kept = KeptEntries(self._covered[0] + 1)  # nobody knows how long the log before the snapshot is
 
     # ---- what commands may ask for
+
+    @property
+    def newest(self) -> SnapshotInfo | None:
+        return self.taker.newest
 
     @property
     def newest_index(self) -> int:
@@ -311,7 +314,6 @@ class Snapshots(Part):
         self.taker.begin(meta, slices)
 
     def _on_taken(self, info: SnapshotInfo) -> None:
-        self.newest = info
         self._served, self._outcome = self._serving, info.meta.index
         self.taken += 1
         self._early.on_ended(self.group.node.now_ms)
@@ -349,10 +351,11 @@ class Snapshots(Part):
         """The leader's snapshot has arrived, and is complete and durable. It replaces the state of this member. A
         snapshot that is being taken of the old state is given up."""
         group, meta = self.group, info.meta
+        if is_needed := group.node.install_snapshot(meta.index, meta.term, decode_membership(meta.membership)):
+            self.taker.newest = info
         self.taker.prune()
-        if not group.node.install_snapshot(meta.index, meta.term, decode_membership(meta.membership)):
+        if not is_needed:
             return  # the log has come that far by itself
-        self.newest = info
         self._covered = self._covered_before = (meta.index, group.state.applied_bytes)
         if self.taker.in_flight:
             self._served, self._outcome = self._serving, meta.index

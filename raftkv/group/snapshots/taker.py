@@ -63,6 +63,10 @@ class SnapshotTaker:
         self.replaces_all = False
         """Whether the next snapshot replaces all others, because one of them is damaged."""
 
+        self.newest: SnapshotInfo | None = next(iter(store.list()), None)
+        """The newest snapshot that the state has reached. It stays for a rewind, even beside a later one that was
+        received in vain."""
+
         self.pins = Pins(keep)
         self.last_failed = False
         self._store = store
@@ -113,7 +117,7 @@ class SnapshotTaker:
 
     def _on_finished(self, info: SnapshotInfo) -> None:
         self._end()
-        self.last_failed = False
+        self.newest, self.last_failed = info, False
         self.prune()
         self._tell_taken(info)
 
@@ -136,7 +140,7 @@ class SnapshotTaker:
             self._keep_only(self._keep)
 
     def _keep_only(self, keep: int) -> None:
-        pinned = self.pins.indexes
+        pinned = {*self.pins.indexes, 0 if self.newest is None else self.newest.meta.index}
         self.jobs.append(Job("prune", lambda: self._store.prune(keep, pinned), ignore, ignore))
 
     def abandon(self) -> None:
