@@ -671,7 +671,7 @@ def cuts_before_the_snapshot_is_durable(patch: pytest.MonkeyPatch) -> None:
 
     def hasty(self: Snapshots, meta: SnapshotMeta, *state: object) -> None:
         begin(self, meta, *state)  # type: ignore[arg-type]
-        self.newest = SnapshotInfo(meta, 0)
+        self.taker.newest = SnapshotInfo(meta, 0)
 
     patch.setattr(Snapshots, "_begin", hasty)
 
