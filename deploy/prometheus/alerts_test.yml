@@ -563,8 +563,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raftkv, group: "2"}
             exp_annotations:
-              summary: "Shard 2 has executed only a part of a script or transaction"
-              description: "Find partial_write in the log, and check the data. CONFIG RESETSTAT on each member ends this alert."
+              summary: "Shard 2 has stopped a script or transaction at a limit, after a write"
+              description: "Each undo pauses the shard for as long as a restart. Find partial_write in the log, and split that script or raise its limit."
 
   - name: problems of user code
     interval: 1m

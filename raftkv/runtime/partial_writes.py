@@ -1,4 +1,4 @@
-"""Tells the operator of scripts and transactions that a limit has cut short (`redis/partial_writes.py`)."""
+"""Tells the operator of scripts and transactions that a limit has stopped after a write (`machine/undo.py`)."""
 
 from __future__ import annotations
 
@@ -27,9 +27,10 @@ class PartialWriteLog:
                 "partial_write",
                 stopped=write.subject,
                 reason=write.error,
-                index=max(0, write.entry),
+                undone=write.is_undone,
+                index=write.entry,
                 total=member.meter.partial_writes,
-                to_do="Its other writes are kept: see docs/operations/troubleshooting.md#partial-writes",
+                to_do="Split it, or raise the limit: see docs/operations/troubleshooting.md#partial-writes",
             )
 
 
@@ -38,5 +39,6 @@ def partial_write_fields(member: Member) -> dict[str, str | int]:
     fields: dict[str, str | int] = {"partial_writes": member.meter.partial_writes}
     if (last := member.meter.last_partial_write) is not None:
         fields["partial_write_last"] = last.subject
+        fields["partial_write_undone"] = int(last.is_undone)
         fields["partial_write_age_seconds"] = max(0, member.date_us() // 1000 - last.date_ms) // 1000
     return fields

@@ -28,6 +28,7 @@ from tests.support.problem_cases import (
 HARMLESS = {
     "new code": everybody(report(5, INFO | {"code_versions": "jobs@2", "code_source_hash": "b"}), info=INFO | CODE),
     "an old partial write": with_info(partial_write_last="script name", partial_write_age_seconds="86400"),
+    "an old undo": with_info(partial_write_last="script", partial_write_undone="1", partial_write_age_seconds="600"),
     "an effect that has just failed": with_info(effect_stuck_seconds="1", effect_stuck_name="mail"),
     "an outbox with room": with_info(**OUTBOX, effects_pending="79", outbox_bytes="799", outbox_full_age_seconds="1"),
     "the outbox of a member that catches up": everybody(report(5, INFO | FULL_OUTBOX, caught_up=0)),
