@@ -244,7 +244,7 @@ MUTANTS = {
     "an old chain is taken for the present one": (Restarts, ChangeRecorder.chain_at, ">= self._chain.since", ">= 0"),
     "a minority outvotes": (MixedCode, ChainComparison._opposing_majority, "self._is_quorum(agreeing)", "True"),
     "nobody is outvoted": (MixedCode, ChainComparison._judge, "self._opposing_majority()", "set()"),
-    "an outvoted member leads": (MixedCode, ChainComparison._judge, "self._hand_over()", "pass"),
+    "an outvoted member leads": (MixedCode, ChainComparison._judge, "self._hand_over(self._majority)", "pass"),
     "an outvoted member takes snapshots": (MixedCode, ChainComparison._restrict, "= OUTVOTED if", "= '' if"),
 }
 
