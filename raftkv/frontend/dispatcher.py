@@ -65,6 +65,7 @@ from raftkv.frontend.transaction import (
     exec_request,
     must_go_alone,
     queue,
+    refuse_watch,
     up_to_exec,
     whole_transaction,
 )
@@ -73,6 +74,7 @@ from raftkv.machine.envelope import decode_envelope, inside_once, is_once, unwra
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.settings import HttpSettings, join_address
 from raftkv.wire.limits import command_bytes
+from raftkv.wire.resp_parse import TooLarge
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
 """How lines of an HTTP request begin. A web page can make its reader's browser send one here. Its lines would be
@@ -252,6 +254,8 @@ class Dispatcher(msgspec.Struct, eq=False):
             refused = exec_abort(refused)
         elif client.transaction is not None:
             client.transaction.is_broken = True
+        elif isinstance(argv, TooLarge) and argv.name.lower() == b"watch":
+            refuse_watch(client)
         self.position += 1
         return self._answer(refused)
 

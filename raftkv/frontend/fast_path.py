@@ -42,7 +42,7 @@ from raftkv.frontend.ping_replies import BatchWithoutPings, commands_to_route, c
 from raftkv.frontend.pings import split_pings
 from raftkv.frontend.preparation import is_allowed, may_publish, prepare
 from raftkv.frontend.table import lowest_kind
-from raftkv.frontend.transaction import exec_request, whole_transaction
+from raftkv.frontend.transaction import exec_request, has_failed_watch, whole_transaction
 from raftkv.frontend.transaction_batch import TransactionBatch
 from raftkv.group.request import Request
 from raftkv.machine.envelope import unwrap
@@ -229,7 +229,7 @@ class FastPath:
         if is_cluster(frontend) and may_be_redirected(client, [watch_command(argv[1:])]):
             return False
         request = frontend.commands[argv[0]].handler(client, argv)
-        if not isinstance(request, ForMachine):  # it has changed nothing
+        if not isinstance(request, ForMachine):  # the usual way can repeat it
             return False
         frontend.stats.commands += 1
         self._add_request(client, request, 1)
@@ -240,7 +240,7 @@ class FastPath:
         queued = whole_transaction(client, rest, COST_MAX)
         if queued is None:
             return False
-        if _watches_much(client) or not self._spend(queued.cost):
+        if _watches_much(client) or (client.watched and has_failed_watch(client)) or not self._spend(queued.cost):
             return False
         self._multis.append(commands[0])
         self._frontend.stats.commands += len(commands) + len(queued.commands) + len(messages)  # queued, and executed

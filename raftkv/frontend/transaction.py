@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
-from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, may_have_run, recognize
+from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, Failure, Reason, may_have_run, recognize
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend import procedure_transactions
@@ -154,9 +154,11 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
             if watched is client.watched:
                 _watch_locally(client, database, keys, stamps)
         if not isinstance(stamps, int | list):
+            if isinstance(reply, Failure) and reply.reason is Reason.REDIRECTED:  # Redis Cluster watches nothing either
+                _forget_unstamped(watched, database, keys)
             return reply
         for key, stamp in zip(keys, stamps if isinstance(stamps, list) else repeat(stamps), strict=False):
-            if watched is client.watched and watched[database, key] is None:
+            if watched is client.watched and watched.get((database, key)) is None:
                 watched[database, key] = stamp
             else:
                 client.frontend.ended_watches.release([(database, key, stamp)])
@@ -165,8 +167,25 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
     return ForMachine(WRITE, argv, note)
 
 
+def _forget_unstamped(watched: dict[tuple[int, bytes], int | None], database: int, keys: list[bytes]) -> None:
+    for key in keys:
+        if watched.get((database, key)) is None:
+            watched.pop((database, key), None)
+
+
+def refuse_watch(client: ClientState) -> None:
+    """Note a WATCH that is refused for a limit which Redis does not have, with a key that never gets a stamp."""
+    client.watched[-1, b""] = None
+
+
+def has_failed_watch(client: ClientState) -> bool:
+    """Whether a WATCH has ended without a stamp. The next EXEC must then execute nothing, because a pipeline has sent
+    it before the client could see the error."""
+    return None in client.watched.values()
+
+
 def _watch_locally(client: ClientState, database: int, keys: list[bytes], stamp: int) -> None:
-    new_keys = [key for key in keys if client.watched[database, key] is None]
+    new_keys = [key for key in keys if client.watched.get((database, key)) is None]
     if new_keys:
         local = LocalWatch(database, new_keys, stamp)
         client.local_watches.append(local)

@@ -107,12 +107,17 @@ def whole_commands(data: bytes) -> list[list[bytes]] | None:
     return commands if _parse_window(data, commands) == len(data) and commands else None
 
 
+_NAME_BYTES_MAX: Final = 32
+"""Of a command that is too large, only a name of up to this length is kept."""
+
+
 class TooLarge(list[bytes]):
     """Takes the place of a command larger than `command_bytes_max`. Its one argument is empty: no command has this
-    name."""
+    name. `name` is the one that was sent."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: bytes) -> None:
         super().__init__([b""])
+        self.name = name
 
 
 class RequestParser:
@@ -346,8 +351,9 @@ class RequestParser:
             if self._counts_left and not self._read_argument():
                 return False
         if self._room_bytes < 0:
-            self._ready.append(TooLarge())
-            self._room_bytes = 0
+            self._ready.append(TooLarge(b"".join(self._argv)))
+            self._argv = []
+            self._argv_bytes = self._room_bytes = 0
         elif self._argv:
             self._ready.append(self._argv)
             self._argv = []
@@ -400,7 +406,7 @@ class RequestParser:
         data, start = self._data, self._position
         end = start + self._bulk_bytes + 2 - self._bulk_taken  # like Redis, any two bytes end an argument
         self._position = min(end, len(data))
-        is_kept = self._room_bytes >= 0
+        is_kept = self._room_bytes >= 0 or (not self._argv and self._bulk_bytes <= _NAME_BYTES_MAX)
         if end > len(data):
             self._bulk_taken += len(data) - start
             if is_kept:
@@ -440,7 +446,7 @@ class RequestParser:
         self._bulk_bytes = length
         self._room_bytes -= length
         if self._room_bytes < 0:
-            self._argv = []
+            self._argv = [name for name in self._argv[:1] if len(name) <= _NAME_BYTES_MAX]
             self._argv_bytes = 0
         return True
 

@@ -461,7 +461,7 @@ def test_a_failover_can_close_connections_instead_of_sending_errors(desk: Packed
     assert client.is_closed
 
 
-def test_a_watch_with_an_unknown_outcome_watches_nothing(desk: Packed, client: Client) -> None:
+def test_a_watch_with_an_unknown_outcome_aborts_the_transaction(desk: Packed, client: Client) -> None:
     send(client, "watch a")
     desk.take().responder.on_unknown(OUTCOME_UNKNOWN)
     [reply] = replies(client, 1)
@@ -469,9 +469,11 @@ def test_a_watch_with_an_unknown_outcome_watches_nothing(desk: Packed, client: C
     send(client, "watch a")
     desk.take().responder.on_not_done(Error("CLUSTERDOWN x"))
     send(client, "multi", "set a 1", "exec")
+    assert replies(client, 4) == [Error("CLUSTERDOWN x"), OK, QUEUED, NULL_ARRAY]
+    send(client, "multi", "set a 1", "exec")
     assert unpacked(desk.argv).watched == []
     desk.take().answer([OK])
-    assert replies(client, 4) == [Error("CLUSTERDOWN x"), OK, QUEUED, [OK]]
+    assert replies(client, 3) == [OK, QUEUED, [OK]]
 
 
 def test_the_client_goes_away_meanwhile(desk: Packed, client: Client, cluster: Cluster) -> None:
@@ -599,11 +601,11 @@ def test_too_many_bytes(make_cluster: MakeCluster) -> None:
 def test_the_number_of_watched_keys_is_limited(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(specs, "WATCHED_KEYS_MAX", 3)
-    assert client.pipeline("WATCH a b", "WATCH b c", "WATCH d")[:2] == [OK, OK]
-    assert len(client.connection.watched) == 3
+    assert client.pipeline("WATCH a b", "WATCH b c", "WATCH d") == [OK, OK, specs.TOO_MANY_WATCHED]
+    assert sum(stamp is not None for stamp in client.connection.watched.values()) == 3
     monkeypatch.setattr(specs, "WATCHED_BYTES_MAX", 5)
-    assert client.pipeline("UNWATCH", "WATCH 12345", "WATCH 6")[:2] == [OK, OK]
-    assert len(client.connection.watched) == 1
+    assert client.pipeline("UNWATCH", "WATCH 12345", "WATCH 6") == [OK, OK, specs.TOO_MANY_WATCHED]
+    assert sum(stamp is not None for stamp in client.connection.watched.values()) == 1
     assert internal_commands.WATCHED_KEYS_MAX > 1000
 
 

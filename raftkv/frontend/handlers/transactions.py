@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.commands.replies import OK, Error, Reply
+from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply
 from raftkv.frontend.frontend import ClientState, Transaction
 from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.frontend.transaction import execute
+from raftkv.frontend.transaction import execute, has_failed_watch, refuse_watch
 from raftkv.frontend.transaction import watch as watch_keys
 from raftkv.machine.internal_commands import WATCHED_BYTES_MAX, WATCHED_KEYS_MAX
 
@@ -44,6 +44,9 @@ def exec_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: A
     if transaction.is_broken:
         client.end_transaction()
         return ABORTED
+    if has_failed_watch(client):
+        client.end_transaction()
+        return NULL_ARRAY
     return execute(client, transaction)
 
 
@@ -67,6 +70,7 @@ def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if client.transaction is not None:
         return WATCH_INSIDE_MULTI
     if not client.frontend.replica.machine_view.has_transactions:
+        refuse_watch(client)
         return NO_WATCH
     keys = argv[1:]
     if client.watched or len(keys) > 1 or len(keys[0]) > WATCHED_BYTES_MAX:  # usually there is only one key
@@ -75,6 +79,7 @@ def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
             return OK
         watched = client.watched.keys() | {(client.db, key) for key in keys}
         if len(watched) > WATCHED_KEYS_MAX or sum(len(key) for _, key in watched) > WATCHED_BYTES_MAX:
+            refuse_watch(client)
             return TOO_MANY_WATCHED
     return watch_keys(client, keys)
 
