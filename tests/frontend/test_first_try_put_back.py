@@ -5,13 +5,17 @@ from unittest import mock
 
 import pytest
 
-from raftkv.commands.replies import Push
+from raftkv.commands.replies import OK, Push
 from raftkv.frontend.parts.blocking import put_backs
 from raftkv.frontend.parts.blocking.first_tries import PROBE_BYTES, PROBE_INTERVAL_MS
+from raftkv.redis import put_back
+from raftkv.redis.engine.versions import ALL_POPS_SINCE
 from raftkv.wire.limits import command_bytes
 from tests.frontend.test_fast_path import idle
 from tests.frontend.test_stopping import acting, pause, stop, words
+from tests.support.catching_up import SMALL_LOG, catch_up_from_a_snapshot
 from tests.support.leftovers import leftovers
+from tests.support.moving import SPREAD
 from tests.support.two_groups import groups as groups
 
 PROBE_MS = PROBE_BYTES * PROBE_INTERVAL_MS
@@ -149,6 +153,118 @@ def test_a_job_that_fits_into_no_frame_is_reported_and_the_others_return(make_cl
     client.ask(f"RPUSH q a {'x' * 200} b")
     assert max(leave_with_a_small_limit(cluster, monkeypatch, "BLMPOP 0 1 q LEFT COUNT 3")) <= 200
     assert (client.ask("LRANGE q 0 -1"), warnings) == ([b"a", b"b"], ["element_lost"])
+
+
+def put_back_after(cluster, lines, pop="BLPOP q 0", at=None):
+    """Execute `lines` between the pop and its put-back. Return their client."""
+    worker, client = cluster.connect(at=at), cluster.connect()
+    cluster.advance(100)
+    half_close_after(cluster, worker, pop)
+    cluster.advance(20)
+    assert worker.connection in worker.connection.frontend.first_tries._probes
+    for line in filter(None, lines.split("; ")):
+        client.ask(line)
+    worker.close()
+    cluster.advance(100)
+    assert not worker.connection.frontend.unsettled_pops
+    return client
+
+
+PURGES = [
+    ("RPUSH q a", "", "a"),
+    ("RPUSH q a", "DEL q", ""),
+    ("RPUSH q a b", "FLUSHDB", ""),
+    ("RPUSH q a b", "LPOP q", "a"),
+    ("RPUSH q a b", "BLPOP q 0", "a"),
+    ("RPUSH q a b", "PEXPIRE q 0", ""),
+    ("RPUSH q a b", "DEL q; RPUSH q c d; BLPOP q 0", "d"),
+    ("RPUSH q x; BLPOP q 0; DEL q; RPUSH q a b", "", "a b"),
+    ("RPUSH q a; BLPOP q 0; DEL q; RPUSH q a b", "BLPOP q 0", "a"),
+    ("RPUSH q x; BLPOP q 0; DEL q; RPUSH q a b", "DEL q; RPUSH q c d; BLPOP q 0", "d"),
+]
+
+
+@pytest.mark.parametrize(("before", "lines", "left"), PURGES)
+def test_the_job_returns_unless_its_queue_was_purged(make_cluster, before, lines, left):
+    cluster = make_cluster()
+    for line in before.split("; "):
+        cluster.connect().ask(line)
+    assert put_back_after(cluster, lines).ask("LRANGE q 0 -1") == left.encode().split()
+
+
+@pytest.mark.parametrize("was_purged", [False, True])
+@pytest.mark.parametrize(
+    ("push", "pop", "look"),
+    [
+        ("RPUSH q a", "BRPOP q 0", LIST[1]),
+        (LIST[0], "BLMPOP 0 1 q RIGHT COUNT 5", LIST[1]),
+        ("ZADD q 1 a", "BZPOPMIN q 0", SORTED_SET[1]),
+        (SORTED_SET[0], "BZMPOP 0 1 q MAX COUNT 3", SORTED_SET[1]),
+    ],
+)
+def test_a_queue_returns_with_its_ttl_or_stays_deleted(make_cluster, push, pop, look, was_purged):
+    cluster = make_cluster()
+    client = cluster.connect()
+    for line in (push, pop, "DEL q") if was_purged else ():
+        client.ask(line)
+    *_, jobs = client.pipeline(push, "EXPIRE q 100", look)
+    assert put_back_after(cluster, "", pop).pipeline(look, "TTL q") == [jobs, 100]
+    assert put_back_after(cluster, "DEL q", pop).ask("EXISTS q") == 0
+
+
+@pytest.mark.parametrize("pop", ["BRPOP q 0", "BLMPOP 0 1 q RIGHT COUNT 2", "BZPOPMAX q 0", "BZMPOP 0 1 q MIN COUNT 2"])
+@pytest.mark.parametrize("jobs_max", [1, 1000])
+def test_jobs_from_either_end_return_after_an_earlier_purge(make_cluster, monkeypatch, pop, jobs_max):
+    monkeypatch.setattr(put_back, "JOBS_MAX", jobs_max)
+    cluster, (push, look) = make_cluster(), SORTED_SET if "BZ" in pop else LIST
+    client = cluster.connect()
+    *_, jobs = [client.ask(line) for line in (push, pop, "DEL q", push, look)]
+    assert put_back_after(cluster, "", pop).ask(look) == jobs
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("at", [1, 2, 5])
+@pytest.mark.parametrize("pop", ["BLPOP q 0", "BLPOP b q 0"], ids=["one shard", "both"])
+def test_ttls_and_purges_with_two_shards(groups, at, pop):
+    client = groups.connect()
+    assert client.ask(SPREAD) == OK
+    client.pipeline("RPUSH q a", "EXPIRE q 100")
+    assert 90 < put_back_after(groups, "", pop, at).ask("TTL q") <= 100
+    assert put_back_after(groups, "DEL q", pop, at).ask("EXISTS q") == 0
+    client.ask("RPUSH q new")
+    assert put_back_after(groups, "", pop, at).pipeline("LRANGE q 0 -1", "TTL q") == [[b"new"], -1]
+
+
+@pytest.mark.slow
+def test_a_member_that_catches_up_from_a_snapshot_knows_the_purge(make_cluster, monkeypatch):
+    monkeypatch.setattr("raftkv.frontend.parts.blocking.first_tries.PROBE_INTERVAL_MS", 60_000)
+    cluster = make_cluster(voters=3, **SMALL_LOG)
+    worker, client = cluster.connect(), cluster.connect()
+    cluster.kill(3)
+    client.ask("RPUSH q a")
+    half_close_after(cluster, worker, "BLPOP q 0")
+    client.ask("DEL q")
+    catch_up_from_a_snapshot(cluster, 3)
+    worker.close()
+    cluster.advance(100)
+    assert [cluster.keys_at(member, 0) for member in (1, 2, 3)] == [[b"n"]] * 3
+    assert len({replica.machine.state_hash() for replica in cluster.replicas.values()}) == 1
+
+
+def test_entries_of_older_versions_record_nothing(make_cluster):
+    cluster = make_cluster(voters=3, version=ALL_POPS_SINCE - 1)
+    cluster.connect().pipeline("RPUSH q a", "EXPIRE q 100")
+    assert put_back_after(cluster, "DEL q").pipeline("LRANGE q 0 -1", "TTL q") == [[b"a"], -1]
+    assert not cluster.replicas[1].machine.keyspace.deliveries.records()
+
+
+def test_a_busy_queue_has_one_record(make_cluster):
+    cluster = make_cluster()
+    client = cluster.connect()
+    client.pipeline("RPUSH q a b c", *["BLPOP q 0"] * 3)
+    assert len(cluster.replicas[1].machine.keyspace.deliveries.records()) == 1
+    client.ask("DEL q")
+    assert [each.key for each in cluster.replicas[1].machine.keyspace.deliveries.records()] == [b""]
 
 
 def test_a_stop_waits_for_the_put_back(make_cluster):

@@ -19,6 +19,7 @@ from raftkv.redis.engine.limits import Budget
 from raftkv.redis.engine.notifier import KeyEvent
 from raftkv.redis.engine.values import later
 from raftkv.redis.notifications import tell_events
+from raftkv.redis.put_back import note_pop
 from raftkv.redis.scripting.host import sha_of
 
 
@@ -50,14 +51,20 @@ class GroupEffects(msgspec.Struct, array_like=True):
 
 _decode: Final = msgspec.msgpack.Decoder(GroupEffects).decode
 
+_POPS_FROM_START: Final = {b"LPOP": True, b"RPOP": False, b"ZPOPMIN": True, b"ZPOPMAX": False}
+
 
 def apply_effects(db: Database, packed: bytes, run: Callable[[list[bytes]], Reply]) -> Reply:
     """Execute the internal command EFFECTS. Reply `GroupEffects.reply`, and the replies to the commands."""
     keyspace, effects, entry = db.keyspace, _decode(packed), db.keyspace.entry
     assert entry is not None
     outer, keyspace.budget = keyspace.budget, Budget(inf)  # nothing may be refused, since other groups apply theirs
+    replies = []
     try:
-        replies = [*map(run, effects.commands)]
+        for command in effects.commands:
+            if (from_start := _POPS_FROM_START.get(command[0].upper())) is not None:
+                note_pop(db, command[1], int(command[2]), from_start=from_start)
+            replies.append(run(command))
     finally:
         keyspace.entry_budget.add(keyspace.budget.units + len(packed) // PIECE_BYTES)
         keyspace.budget = outer

@@ -1,14 +1,22 @@
-"""The latest pops for blocked clients, and whether their queues were purged since.
+"""The latest pops of blocking commands, and whether their queues were purged since.
 
 A member puts an element back if its client is gone (`redis/put_back.py`), which may be seconds after the pop. The key
 alone cannot tell whether that is right: a queue is missing both after its last pop and after DEL. This table is part of
 the replicated state, so that no purge can come between the check and the write.
+
+A client that has waited has a ticket, which names the record of its pop. All other pops from a key share one record, so
+that a busy queue costs next to nothing (`queue_ticket`). Once that record is purged, each further job gets a record of
+its own (`job_ticket`), which tells it from the jobs of the purged queue. The oldest records are forgotten first, so
+those of the jobs outlast that of their queue.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, defaultdict
+from functools import lru_cache
+from hashlib import blake2b
 from typing import Final
+from zlib import crc32
 
 import msgspec
 
@@ -19,8 +27,19 @@ KEY_BYTES_MAX: Final = 1024
 """Pops from longer keys are not recorded."""
 
 
+@lru_cache(1024)
+def queue_ticket(database: int, key: bytes) -> int:
+    """The ticket of all pops from a key by clients that have not waited. It is negative, unlike that of a client."""
+    return -1 - (int.from_bytes(blake2b(b"%d %b" % (database, key), digest_size=8).digest()) >> 2)
+
+
+def job_ticket(queue: int, job: bytes) -> int:
+    """The ticket of one such pop. `queue`: the `queue_ticket`."""
+    return queue - 1 - crc32(job)
+
+
 class Delivery(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="delivery"):
-    """It is also a snapshot record. ticket: the client's. deadline_ms: that of the key before the pop."""
+    """It is also a snapshot record. deadline_ms: that of the key before the pop."""
 
     ticket: int
     database: int
@@ -47,6 +66,18 @@ class Deliveries:
             self._unpurged[delivery.database].setdefault(delivery.key, set()).add(delivery.ticket)
         if len(self._by_ticket) > DELIVERIES_MAX:
             self.pop(next(iter(self._by_ticket)))
+
+    def get(self, ticket: int) -> Delivery | None:
+        return self._by_ticket.get(ticket)
+
+    def renew(self, ticket: int, database: int, key: bytes, deadline_ms: int | None) -> None:
+        """Like `add`, for a ticket that may have a record already. Hot."""
+        old = self._by_ticket.get(ticket)
+        if old is not None and old.deadline_ms == deadline_ms and not old.is_purged:
+            self._by_ticket.move_to_end(ticket)
+        else:
+            self.pop(ticket)
+            self.add(Delivery(ticket, database, key, deadline_ms))
 
     def pop(self, ticket: int) -> Delivery | None:
         delivery = self._by_ticket.pop(ticket, None)

@@ -27,6 +27,7 @@ from raftkv.redis.engine.values import Collection, type_name
 from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE, SECOND_RELEASE
 from raftkv.redis.handlers.arguments import remembering
 from raftkv.redis.math.long_double import parse_long_double
+from raftkv.redis.put_back import note_pop
 from raftkv.redis.types.list import commands as lists
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.stream.delivery import XREADGROUP_ARITY, claim_due_ms, read_as_group
@@ -118,6 +119,10 @@ class Wait(ABC):
     def take(self, db: Database, name: bytes) -> Reply:
         """Execute the command on the key `name`, which `is_ready`. Raises Refused."""
 
+    def note_pop(self, db: Database, name: bytes) -> None:  # noqa: ARG002
+        """Call this before `take` for a client that has not waited, and so has no ticket."""
+        return
+
     def give_back(self, reply: Any) -> list[bytes] | None:  # noqa: ARG002
         """Return the command that puts back what `take` has taken. `reply`: the reply of `take`. None: nothing is lost
         if nobody sees this reply."""
@@ -141,6 +146,9 @@ class _Elements(Wait):
         assert target is not None
         taken = lists.remove_from_end(db, name, target, self._count or 1, left=self._left)
         return [name, *taken] if self._count is None else [name, taken]
+
+    def note_pop(self, db: Database, name: bytes) -> None:
+        note_pop(db, name, self._count or 1, from_start=self._left)
 
     def give_back(self, reply: Any) -> list[bytes] | None:
         taken = reply[1:] if self._count is None else list(reply[1])
@@ -211,6 +219,9 @@ class _Scored(Wait):
             [(score, member)] = taken
             return [name, member, score]
         return [name, [[member, score] for score, member in taken]]
+
+    def note_pop(self, db: Database, name: bytes) -> None:
+        note_pop(db, name, self._count or 1, from_start=self._lowest)
 
     def give_back(self, reply: Any) -> list[bytes] | None:
         """A member that somebody has added again meanwhile keeps its new score."""
@@ -340,6 +351,7 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
                 raise Refused(_NEGATIVE_TIMEOUT if is_old else refused.reply) from None
             for each in wait.keys:
                 if db.fetch_to_remove(each, wait.value_type) is not None:
+                    wait.note_pop(db, each)
                     return wait.take(db, each)
             return wait.nothing
 
@@ -411,3 +423,13 @@ def wait_of(command: list[bytes]) -> Wait | None:
         return found[1](command)
     except Refused:
         return None
+
+
+def is_ready(db: Database, argv: list[bytes]) -> Reply:
+    """Execute AWAIT as a read. It replies 1 if a client that waits with the command inside is due to be served."""
+    wait = wait_of(argv)
+    if wait is None:
+        return 0
+    due_ms = wait.due_ms(db)
+    is_due = due_ms is not None and due_ms <= db.keyspace.clock_ms
+    return int(is_due or any(wait.is_ready(db, name) for name in wait.keys))
