@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raftkv.commands.command import Command, Kind
+from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.types.hash.expiring import ExpiringHash
 
@@ -25,7 +26,7 @@ class ReadDeadlines:
         argument is taken for a key, which is quicker than to find the keys."""
         last_ms, numbered = 0, keyspace.databases
         for position, (name, *words) in enumerate(commands):
-            if name not in self._names:
+            if name not in self._names and not decode_envelope(commands[position]).is_probe:
                 return now_ms
             db = numbered[databases.get(position, 0)]
             for word in words:

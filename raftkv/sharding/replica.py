@@ -14,6 +14,7 @@ from raftkv.sharding.groups import Groups
 from raftkv.sharding.recovery.fence import Fence, FencedRouter
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts.messages import Publish
+from raftkv.sharding.wait_timeouts import WaitTimeouts
 
 
 class ShardedReplica(Replica):
@@ -32,7 +33,8 @@ class ShardedReplica(Replica):
     def _make_parts(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:
         fence = Fence(self, self._refuse_all)
         self.groups: Groups = Groups(self, self._proposer, sync_sender, self._queue, fence, on_routing=self._use_router)
-        return [self.groups, fence]
+        self.wait_timeouts = WaitTimeouts(self, lambda request: self.router.submit(request))
+        return [self.groups, fence, self.wait_timeouts]
 
     def _refuse_all(self, router: FencedRouter) -> None:
         self.router = router

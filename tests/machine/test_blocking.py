@@ -99,7 +99,7 @@ def test_waiting_adds_no_entry_and_ends_at_the_timeout(cluster):
     worker = blocked(cluster, "ACQUIRE a w 500")
     EVALUATED.clear()
     assert worker.wait() == NULL_ARRAY
-    assert (cluster.replicas[1].applied, EVALUATED) == (applied, [])
+    assert (cluster.replicas[1].applied, EVALUATED) == (applied, ["a"]), "only the read at the timeout evaluates it"
 
 
 def test_a_write_evaluates_the_condition_once_for_all_its_clients(cluster, client):
@@ -208,3 +208,15 @@ def no_null(self, key: str, timeout_ms: int) -> int: ...
 def test_wrong_declarations(method, text):
     with pytest.raises(DeclarationError, match=text):
         type("Wrong", (raftkv.Machine,), {"take": raftkv.write(method, wait_until=Semaphores.has_permit)})
+
+
+@pytest.mark.parametrize("is_numbered", [False, True])
+def test_no_null_while_the_condition_holds_at_the_leader(cluster, client, is_numbered):
+    prefix = f"RAFT.ONCE {client.ask('RAFT.SESSION OPEN')} 1 " if is_numbered else ""
+    worker = cluster.connect(at=3)
+    cluster.cut_off_only({3})
+    client.ask("RELEASE 1 a")
+    worker.send(f"{prefix}ACQUIRE a w 100".encode().split())
+    cluster.advance(300)
+    cluster.cut_off_only(set())
+    assert worker.wait() == b"w"

@@ -31,6 +31,7 @@ from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.branches import Branches
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.splitting import SplitRequest
+from raftkv.sharding.wait_timeouts import WaitTimeouts
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.scenario import Scenario
 from raftkv.testing.simulator.simulation import Simulation
@@ -103,6 +104,9 @@ BUGS = {
     ),
     "reads ignore locks": Bug(
         "blocking", "job after its data", Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True"
+    ),
+    "a timeout asks no shard": Bug(
+        "timeouts", "no null beside a job", WaitTimeouts.begin, "self._read(client)", "self._end(client, None)"
     ),
     "a commit wakes no blocked client": Bug(
         "blocking", "no idle queue", ShardingExtension.may_serve_waiters, "return ", "return False and "

@@ -25,6 +25,7 @@ def _held_by(frontend):
     yield "watch at its member", replica.machine.__raftkv_watches__._local or keyspace.databases[0].lost_watches
     yield "lock", keyspace.locks or keyspace.write_locks or keyspace.stopped_clocks or keyspace.prepared_writes
     yield "waiter", frontend.waiting._clients or replica.waiting.tickets or replica._queue.clients
+    yield "timeout of a waiter", replica.wait_timeouts.clients
     yield "first try", frontend.first_tries.in_flight or frontend.first_tries._half_closed
     yield "probe", frontend.first_tries._probes
     yield "put-back", frontend.waiting.put_backs.in_flight

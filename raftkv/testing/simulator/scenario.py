@@ -87,6 +87,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     waiting_clients: int = 0
     """Clients that wait for numbered jobs (waiting_clients.py). Only with machine "redis"."""
 
+    has_wait_timeouts: bool = False
+    """Whether most of them stop at a timeout. Otherwise all stop as if their connections were closed."""
+
     pipeline_clients: int = 0
     """Clients whose pipelines use several databases (pipeline_clients.py)."""
 
@@ -406,6 +409,8 @@ def _draw_with_workloads(seed: int, groups: int) -> Scenario:
         client_timeout_ms=max(scenario.client_timeout_ms, 1500),
     )
     scenario = _with_cross_slot_workload(scenario)
+    if seed % 3 == 2:
+        scenario = msgspec.structs.replace(scenario, workloads=(*scenario.workloads, "timeouts"))
     is_mild = "upgrade" not in workloads and random.random() < 0.5
     return _with_mild_faults(scenario, random) if is_mild else scenario
 
@@ -472,6 +477,7 @@ def _draw_scenario(seed: int) -> Scenario:
     return Scenario(
         # The runs of the lower seeds stay as they are, because many tests know what these seeds find.
         waiting_clients=0 if seed < 1000 else waiting_random.choice((0, 0, 3, 6)),
+        has_wait_timeouts=seed >= 1000,
         seed=seed,
         session_clients=sessions_random.choice((0, 1, 2)),
         session_ttl_ms=sessions_random.choice((300, 2000, 60_000)),

@@ -8,20 +8,23 @@ account is possible:
   certain answers        A client that was told that it got nothing was never served by any entry of the log.
   one event              Exactly one event tells what has become of a waiting client. Only after `WaitLost`, it may turn
                          out later that the client was served.
+  no null beside a job   A client gets null at its timeout only if all jobs that were acknowledged by then are given.
   no idle list           In the end, no client waits while its list has a job.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import count
 from typing import Final
 
 from raftkv.commands.command import Kind
+from raftkv.commands.replies import Error
 from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
 from raftkv.testing.failure import RuleBroken
 from raftkv.testing.simulator.clients import Clients, SpecialClients
-from raftkv.testing.simulator.history import Operation, Outcome
+from raftkv.testing.simulator.history import Operation, Outcome, outcomes_of
 from raftkv.testing.simulator.member import SimulatedMember
 
 LISTS: Final = (b"q1", b"q2")
@@ -49,6 +52,15 @@ class JobClients(SpecialClients):
         self.lost: set[int] = set()
         """Tickets whose clients were told that nobody knows whether they got something."""
 
+        self.queued: dict[bytes, tuple[int, bytes]] = {}
+        """Job that is acknowledged and not given -> its database and key."""
+
+        self.due: dict[int, list[bytes]] = {}
+        """Ticket of a client that is about to get null -> the jobs that were queued for it at its timeout."""
+
+        self.nulls = 0
+        """How many workers got null at a timeout."""
+
         self.got = 0
         """How many workers got a job."""
 
@@ -73,6 +85,10 @@ class JobClients(SpecialClients):
     # ---- adding jobs
 
     def _push_later(self, last: Operation | None = None) -> None:
+        if last is not None and outcomes_of(last) == [Outcome.OK]:
+            _, key, *jobs = last.commands[0]
+            assert isinstance(last.database, int)
+            self.queued |= {job: (last.database, key) for job in jobs if job not in self.given}
         self.think(self._push, None if last is None else last.redirected_to)
 
     def _push(self, redirected_to: int | None) -> None:
@@ -101,6 +117,8 @@ class JobClients(SpecialClients):
             else:
                 self._require_unserved(event.ticket)
                 self.empty_handed.add(event.ticket)
+                if event.refusal is None and event.ticket in self.due:
+                    self._check_null(event.ticket)
             worker.begin()
 
     def _on_served(self, member: SimulatedMember, event: ClientServed) -> None:
@@ -113,6 +131,7 @@ class JobClients(SpecialClients):
         self._events.add(once)
         if self.given.setdefault(job, event.ticket) != event.ticket:
             raise RuleBroken("nothing given twice", f"job {job!r} went to {self.given[job]} and {event.ticket}")
+        self.queued.pop(job, None)
         if event.ticket in self.empty_handed:
             self._require_unserved(event.ticket)
         worker = self.workers.get(event.ticket)
@@ -125,6 +144,11 @@ class JobClients(SpecialClients):
     def _require_unserved(self, ticket: int) -> None:
         if ticket in self.served:
             raise RuleBroken("certain answers", f"client {ticket} got {self.served[ticket]!r}, and was told nothing")
+
+    def _check_null(self, ticket: int) -> None:
+        self.nulls += 1
+        if left := [job for job in self.due.pop(ticket) if job not in self.given]:
+            raise RuleBroken("no null beside a job", f"client {ticket} got null, although {left} are queued")
 
     # ---- the end
 
@@ -191,9 +215,21 @@ class _Worker:
         shared.schedule.after(patience_ms * 1000, self._stop, ticket, self.member.incarnation)
 
     def _stop(self, ticket: int, incarnation: int) -> None:
-        if self._shared.workers.get(ticket) is self and self.member.incarnation == incarnation:
-            self._shared.clients.events.record("stop", self.member.id, ticket)
+        shared = self._shared
+        if shared.workers.get(ticket) is not self or self.member.incarnation != incarnation:
+            return
+        shared.clients.events.record("stop", self.member.id, ticket)
+        if shared.scenario.has_wait_timeouts and ticket % 3:  # the others close their connections
+            queued = [job for job, (db, key) in shared.queued.items() if db == self.database and key in self.keys]
+            then = partial(self._on_timed_out, self.member, ticket, queued)
+            self.member.time_out(ticket, [b"BLPOP", *self.keys, b"0"], self.database, then)
+        else:
             self.member.stop_waiting(ticket)
+
+    def _on_timed_out(self, member: SimulatedMember, ticket: int, queued: list[bytes], error: Error | None) -> None:
+        if error is None:
+            self._shared.due[ticket] = queued
+        member.stop_waiting(ticket)
 
     def _on_crash(self, ticket: int) -> None:
         """The member's process has ended, and so has the connection."""

@@ -7,7 +7,8 @@
     WaitLost       nobody knows whether the client was served: reply an error
 
 A client that stops waiting may still be served by an entry that is in flight. So it gets its null only with the event
-WaitEnded, which comes when this is certain.
+WaitEnded, which comes when this is certain. At its timeout, it stops only when a linearizable read has found nothing
+for it (`sharding/wait_timeouts.py`).
 
 **A client that is gone.** An entry may serve a client that has closed its connection. See `put_backs.py`.
 
@@ -22,6 +23,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Container
+from functools import partial
 from heapq import heapify, heappop, heappush
 from sys import getsizeof
 from typing import Final, Protocol
@@ -49,10 +51,6 @@ LOST_BYTES_MAX: Final = 16 << 20
 """If nobody knows whether a client was served, this member remembers the client, because it may still turn out. These
 are the limits for the number of such clients, and for the size of their commands together. Above that, the oldest ones
 are forgotten. An element that was taken for a forgotten client cannot be put back."""
-
-WAIT_MS_MIN: Final = 20
-"""The shortest time that a client waits. Redis always looks at the key before it waits. Here the leader looks, and only
-hears of the client meanwhile. With `BLPOP q 0.001`, a client would otherwise get nothing from a long queue."""
 
 ENDED_AT_ONCE: Final = 1000
 """One tick ends the waiting of at most this many clients whose time limit has passed."""
@@ -187,7 +185,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
         self._clients[waiting.ticket] = waiting
         self._connected.add(waiting)
         if timeout_ms:
-            heappush(self.deadlines, (member.now_ms() + max(timeout_ms, WAIT_MS_MIN), waiting.ticket))
+            heappush(self.deadlines, (member.now_ms() + timeout_ms, waiting.ticket))
             if len(self.deadlines) > 2 * len(self._clients) + _STALE_SPARE:
                 self.deadlines = [each for each in self.deadlines if each[1] in self._clients]
                 heapify(self.deadlines)
@@ -227,7 +225,19 @@ class BlockedClients(FrontendPart[BlockedClient]):
                 self.reads.stop(waiting.ticket)
                 self.on_event(WaitEnded(waiting.ticket))
             else:
+                self.member.replica.wait_timeouts.cancel(waiting.ticket)
                 self.member.replica.router.waiting.stop(waiting.ticket)
+
+    def _time_out(self, waiting: WaitingClient) -> None:
+        if waiting.only_reads:
+            self.reads.time_out(waiting.ticket)
+        else:
+            then = partial(self._on_timed_out, waiting)
+            self.member.replica.wait_timeouts.begin(waiting.ticket, waiting.database, waiting.argv, then)
+
+    def _on_timed_out(self, waiting: WaitingClient, error: Error | None) -> None:
+        waiting.last_reply = error or NULL_ARRAY
+        self.stop(waiting)
 
     def begin_holding(self) -> None:
         """Serve no further blocking command. Other commands go on."""
@@ -259,6 +269,8 @@ class BlockedClients(FrontendPart[BlockedClient]):
 
     def on_event(self, event: ClientServed | WaitEnded | WaitLost) -> None:
         waiting = self._clients.pop(event.ticket, None)
+        if waiting is not None:
+            self.member.replica.wait_timeouts.cancel(event.ticket)
         if isinstance(event, ClientServed):
             self._on_served(waiting or self._forget_lost(event.ticket), event.reply)
         elif waiting is None:
@@ -337,6 +349,6 @@ class BlockedClients(FrontendPart[BlockedClient]):
             if not self.deadlines or self.deadlines[0][0] > now_ms:
                 return False
             late = self._clients.get(heappop(self.deadlines)[1])
-            if late is not None:
-                self.stop(late)
+            if late is not None and not late.is_leaving:
+                self._time_out(late)
         return True

@@ -66,6 +66,7 @@ class _Client(msgspec.Struct, eq=False, gc=False):
     since_ms: when it began to wait.
     size_bytes: its `waiting_bytes`.
     is_reported: whether any leader was told, and has not sent it back. Only then may an entry serve the client.
+    is_checked: whether a read is in flight that confirms the error of a wrong type.
     """
 
     waiter: Waiter
@@ -73,6 +74,7 @@ class _Client(msgspec.Struct, eq=False, gc=False):
     since_ms: int
     size_bytes: int
     is_reported: bool = False
+    is_checked: bool = False
 
 
 class WaitingClients(Part):
@@ -152,12 +154,13 @@ class WaitingClients(Part):
         client = self._clients.get(ticket)
         if client is None or ticket in self._leaving:
             return
-        if not client.is_reported:
+        if not client.is_reported and not client.is_checked:
             self._end([ticket])
             return
         self._leaving[ticket] = self._node.now_ms
         self._begun.pop(ticket, None)  # a new leader must not hear of the client after it has heard of its end
-        self._stopped.append(ticket)
+        if client.is_reported:
+            self._stopped.append(ticket)
 
     def on_applied(self, applied: Applied) -> None:
         if self.group.is_outvoted:
@@ -207,7 +210,7 @@ class WaitingClients(Part):
             if (client := self._clients.get(ticket)) is None:
                 continue
             if (read := message.failing_reads.get(ticket)) is not None:
-                client.is_reported = False
+                client.is_reported, client.is_checked = False, True
                 responder, databases = ErrorResponder(partial(self._on_checked, client)), {0: client.waiter.database}
                 self._submit(Request(Kind.READ, [read], databases, sum(map(len, read)), responder, INTERNAL))
             else:
@@ -217,7 +220,7 @@ class WaitingClients(Part):
         ticket = client.waiter.ticket
         if self._clients.get(ticket) is not client or client.is_reported:
             return  # it has ended meanwhile, or a new leader may serve it
-        if error is None:
+        if error is None and ticket not in self._leaving:
             self._wait_again(client)
         else:
             self._end([ticket], error)

@@ -22,6 +22,7 @@ from raftkv.testing.simulator.workloads.prefixes import PrefixWorkload
 from raftkv.testing.simulator.workloads.publishers import PublisherWorkload
 from raftkv.testing.simulator.workloads.renames import RenameWorkload
 from raftkv.testing.simulator.workloads.scripts import ScriptWorkload
+from raftkv.testing.simulator.workloads.timeouts import TimeoutWorkload
 from raftkv.testing.simulator.workloads.tracking import TrackingWorkload
 from raftkv.testing.simulator.workloads.ttls import TtlWorkload
 from raftkv.testing.simulator.workloads.upgrade import RollingUpgrade
@@ -43,6 +44,7 @@ WORKLOADS: Final[Mapping[str, type[Workload]]] = {
         RenameWorkload,
         RollingUpgrade,
         ScriptWorkload,
+        TimeoutWorkload,
         TrackingWorkload,
         TtlWorkload,
     )
