@@ -14,7 +14,7 @@ For a machine without `has_transactions`, raftkv unwraps the internal EXEC (`mac
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, islice, repeat
+from itertools import accumulate, chain, islice, repeat
 from operator import itemgetter
 from typing import Final
 
@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.command import KINDS, LOCAL, READ, WRITE, Command, Kind
 from raftkv.commands.failures import LEADERSHIP_LOST, REPLY_TOO_LARGE, Failure, Reason, may_have_run, recognize
+from raftkv.commands.pattern_index import PatternIndex
 from raftkv.commands.refusals import CROSS_SLOT, OUT_OF_MEMORY
 from raftkv.commands.replies import OK, Encoded, Error, Reply, Simple
 from raftkv.frontend import procedure_transactions
@@ -30,6 +31,7 @@ from raftkv.frontend.access import database_after, is_quick, may_be_redirected, 
 from raftkv.frontend.cluster_node import covered_shard, is_cluster_client, is_served_by_replica, is_writing_script
 from raftkv.frontend.deferred_messages import publish_each
 from raftkv.frontend.frontend import ClientState, Frontend, Transaction
+from raftkv.frontend.handlers.subscribe import NAMES_PER_PASS
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
@@ -38,6 +40,7 @@ from raftkv.frontend.procedures import is_procedure
 from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
 from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.machine.provisional_watches import LocalWatch
+from raftkv.redis.engine.limits import TRANSACTION_COST_MAX
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -46,6 +49,9 @@ from raftkv.wire.resp_values import error_in, is_null, value_of
 QUEUED: Final = Simple("QUEUED")
 TOO_MANY: Final = Error("ERR the transaction has too many commands (client.transaction_commands_max)")
 TOO_LARGE: Final = Error("ERR the transaction is too large to be replicated (peer.frame_bytes_max)")
+TOO_MANY_MESSAGES: Final = Error(
+    "ERR its messages would have to be compared with too many patterns. Publish fewer of them in one transaction"
+)
 OWN_COMMANDS_MAX: Final = 16
 """How many of the connection's own commands a transaction may have, without quick ones like PING. EXEC executes
 all of them at once, and COMMAND or CLIENT LIST take some milliseconds each."""
@@ -297,6 +303,9 @@ def _for_own_shard(
 def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     """Execute the queued commands."""
     frontend = client.frontend
+    if transaction.own_commands and _compares_too_much(frontend, transaction):
+        client.end_transaction()
+        return exec_abort(TOO_MANY_MESSAGES)
     frontend.stats.commands += len(transaction.queue)
     if transaction.own_commands and any(is_procedure(spec) for spec, _ in transaction.queue):
         refusal = procedure_transactions.refusal(client, transaction)
@@ -330,6 +339,18 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         return request.submit(watches.kind, argv, len(argv[1]))
     client.end_transaction()
     return ForMachine(watches.kind, argv, watches.on_reply, cost)
+
+
+def _compares_too_much(frontend: Frontend, transaction: Transaction) -> bool:
+    """Whether counting the subscribers of its messages would stall this member. Outside of a transaction, PUBLISH
+    waits for the next pass instead."""
+    patterns, own_patterns = frontend.publishing.audiences.counts.patterns, PatternIndex()
+    subscriptions = (argv[1 : NAMES_PER_PASS + 1] for spec, argv in transaction.queue if spec.name == "psubscribe")
+    for name in set(chain.from_iterable(subscriptions)):
+        own_patterns.add(name)
+    channels = (argv[1] for spec, argv in transaction.queue if spec.name == "publish")
+    costs = (patterns.cost(channel) + own_patterns.cost(channel) for channel in channels)
+    return any(units > TRANSACTION_COST_MAX for units in accumulate(costs))
 
 
 def _was_not_executed(reply: Reply) -> bool:

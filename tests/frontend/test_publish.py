@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error, Push, Simple
+from raftkv.frontend import transaction
 from raftkv.frontend.handlers import subscribe
 from raftkv.frontend.parts.pubsub import broadcast, publishing
 from raftkv.frontend.parts.pubsub.publishing import JOINING_MS
@@ -16,6 +17,7 @@ from raftkv.group.events import Published
 from raftkv.wire.peer import Publications, PublicationsDelivered, SubscriberCounts
 from raftkv.wire.resp_encode import encode_pushes
 from tests.support.cluster import Client, Cluster
+from tests.support.redis_server import RespConnection, start_redis_server
 
 
 @pytest.fixture
@@ -349,18 +351,35 @@ def test_many_patterns_do_not_stop_the_member(cluster: Cluster, monkeypatch: pyt
     assert len(everything(client)) == 100
 
 
-def test_a_transaction_that_publishes_much_does_not_wait_for_the_patterns(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.redis
+@pytest.mark.long
+@pytest.mark.parametrize("form", [b"user:%d:*", b"*:%d:*"])
+def test_each_message_of_a_transaction_counts_all_patterns(three: Cluster, form: bytes) -> None:
+    client, publisher = three.connect(at=2), three.connect()
+    subscriptions = [[b"PSUBSCRIBE", *(form % (start + at) for at in range(500))] for start in range(0, 4500, 500)]
+    lines = ["MULTI", "SET a 1", *(f"PUBLISH user:{number}:news x" for number in range(4490, 4510)), "EXEC"]
+    with start_redis_server() as port, RespConnection(port) as subscriber, RespConnection(port) as redis:
+        for argv in subscriptions:
+            client.send(argv)
+            subscriber.send(argv)
+            assert everything(client) == [subscriber.receive() for _ in argv[1:]]
+        assert publisher.pipeline(*lines) == redis.pipeline([line.encode().split() for line in lines])
+        three.advance(100)
+        assert everything(client) == [subscriber.receive() for _ in range(10)]
+
+
+@pytest.mark.parametrize("is_inside", [False, True])
+def test_a_transaction_that_would_compare_too_much_is_refused(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_inside: bool
 ) -> None:
-    """All messages arrive, but the replies do not always count the subscribers of patterns."""
-    monkeypatch.setattr(publishing, "COPIES_PER_PASS", 100)
+    monkeypatch.setattr(transaction, "TRANSACTION_COST_MAX", 1000)
     client, publisher = cluster.connect(), cluster.connect()
-    client.send([b"PSUBSCRIBE", *(b"*%d" % number for number in range(100, 200))])
-    client.ask("SUBSCRIBE a100")
+    subscription = "PSUBSCRIBE " + " ".join(f"*{number}" for number in range(100, 200))
+    client.send(b"PSUBSCRIBE a*".split() if is_inside else subscription.encode().split())
     everything(client)
-    replies = publisher.pipeline("MULTI", *["PUBLISH a100 x"] * 100, "EXEC")[-1]
-    assert (replies[0], replies[-1]) == (2, 1)
-    assert len(everything(client)) == 200
+    lines = ["MULTI", *[subscription] * is_inside, *["PUBLISH a100 x"] * 100, "SET a 1", "EXEC"]
+    assert publisher.pipeline(*lines)[-1] == transaction.exec_abort(transaction.TOO_MANY_MESSAGES)
+    assert (publisher.ask("GET a"), everything(client)) == (None, [])
 
 
 @pytest.mark.parametrize("waits_for", ["nothing", "a long reply"])

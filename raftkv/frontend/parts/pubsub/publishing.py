@@ -150,12 +150,7 @@ class Publishing(FrontendPart[Subscriber]):
         _, channel, message = argv
         if len(channel) > NAME_BYTES_MAX:
             return NAME_TOO_LONG
-        publication = Publication(kind, channel, message)
-        if not self.may_publish:  # only in a transaction, where nothing waits
-            self.broadcast.publish([publication], is_awaited=True)
-            self.deliver([publication])
-            return len(self.audiences.of[kind].get(channel, ()))
-        return self._publish([publication])[0]
+        return self._publish([Publication(kind, channel, message)])[0]
 
     def publish_all(self, commands: list[list[bytes]]) -> list[int]:
         """Like `publish`, for valid commands that were accepted while `takes_many` was true."""
