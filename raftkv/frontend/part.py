@@ -18,6 +18,7 @@ class PartClient(Protocol):
 
     id: int
     address: str
+    connected_ms: int
     name: bytes
     resp3: bool
     busy: bool

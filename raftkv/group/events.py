@@ -6,9 +6,12 @@ entry, so each member gets the events of its own clients, in the order of the lo
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
 from raftkv.commands.replies import Error, Reply
+from raftkv.machine.interface import StreamPosition
 
 
 class RoleChanged(msgspec.Struct, frozen=True, gc=False):
@@ -56,10 +59,23 @@ class Published(msgspec.Struct, frozen=True, gc=False):
     member gets this event, and tells its own clients.
 
     messages: as in `Context.published`. is_own: this member has proposed the entry, so it tells the other groups.
+    index: of the entry. after: its `Batch.published_before`.
     """
 
     messages: list[tuple[bytes, bytes, bool]]
     is_own: bool = False
+    index: int = 0
+    after: Sequence[StreamPosition] = ()
+
+
+class MessagesSkipped(msgspec.Struct, frozen=True, gc=False):
+    """A snapshot has taken the place of the entries up to `index`, and of the messages that they may have published.
+
+    has_own: this member has proposed some of them.
+    """
+
+    index: int
+    has_own: bool
 
 
 class WaitEnded(msgspec.Struct, frozen=True, gc=False):
@@ -215,6 +231,7 @@ Event = (
     | WaitEnded
     | WaitLost
     | Published
+    | MessagesSkipped
     | KeysChanged
     | WrongClock
     | DowntimeAssumed

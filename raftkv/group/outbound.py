@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from raftkv.group.message_order import MessageOrder
 from raftkv.raft.node import Output
 from raftkv.wire.peer import PROTOCOL_VERSION, PeerMessage
 
@@ -28,6 +29,7 @@ class Outbound:
         self.protocols: dict[int, int] = {}
         """Linked member -> the version of the messages that may be sent to it (`wire/peer.py`)."""
 
+        self.message_order = MessageOrder()
         self._numbers: dict[int, int] = {}
         """Member -> how many links to it there have been."""
 

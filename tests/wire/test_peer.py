@@ -71,6 +71,8 @@ MESSAGES: list[PeerMessage] = [
     peer.SubscriberCounts([(0, b"news", 3), (1, b"\xff*", 0)]),
     peer.Publications([(0, b"news", b"\0hello"), (2, b"news", b"")]),
     peer.PublicationsDelivered(1000),
+    peer.MessagesBeforeForward(2**61, 7),
+    peer.MessagesBeforeReply(7),
 ]  # fmt: skip
 
 Outcome = tuple[list[PeerMessage], str | None]

@@ -4,6 +4,7 @@ A proxy keeps the connections of a draining member, and a Kubernetes Service nev
 
 - subscribers and tracking clients, if its disk has left it behind. Their messages come from entries that it does not
   get. With a backlog they stay, because their messages are only late, and a disconnection would lose them.
+- subscribers that have missed a message (`pubsub/publishing.py`).
 - clients whose commands have failed because it lacks the newest change of users.
 
 Each first gets the replies to its commands in flight, so no job is lost. `blocking/clients.py` has blocked clients.
@@ -29,9 +30,11 @@ INTERVAL_MS: Final = 500
 
 
 class StrandedClient(TrackingClient, Protocol):
-    connected_ms: int
     is_dismissed: bool
     can_take_fast_path: bool
+
+    @property
+    def waiting(self) -> object: ...
 
 
 class StrandedClients(FrontendPart[StrandedClient]):
@@ -53,6 +56,12 @@ class StrandedClients(FrontendPart[StrandedClient]):
             client.finish(b"")
         if count := self._dismissals.count(self.member.now_ms()):
             self.member.log.warning("clients_disconnected", reason=reason, clients=count)
+
+    def dismiss_subscriber(self, client: StrandedClient, reason: str) -> None:
+        """Like `dismiss`. With RESP3, a subscriber can also be blocked, and that may never end."""
+        self.dismiss(client, reason)
+        if client.waiting is not None:
+            client.close(reason)
 
     def events(self) -> EventHandlers:
         return {UsersOutdated: self._on_users_outdated}

@@ -11,9 +11,16 @@ from raftkv.commands.failures import REPLY_TOO_LARGE, Failure, Reason
 from raftkv.commands.replies import Error, Reply
 from raftkv.group.part import ReplicaContext
 from raftkv.group.system.stored_replies import is_longer
-from raftkv.machine.interface import DEFERRED, ForeignOrigin, Origin
+from raftkv.machine.interface import DEFERRED, ForeignOrigin, Origin, StreamPosition
 from raftkv.raft.node import Node
-from raftkv.wire.peer import Forward, ForwardRefused, ForwardReply, ForwardUnknown
+from raftkv.wire.peer import (
+    MESSAGE_STREAMS_SINCE,
+    Forward,
+    ForwardRefused,
+    ForwardReply,
+    ForwardUnknown,
+    MessagesBeforeReply,
+)
 from raftkv.wire.resp_encode import encode, encode_separately
 
 _REPLY_OVERHEAD_BYTES: Final = 8
@@ -26,6 +33,12 @@ class RemoteResponder:
     readonly = False
     is_abandoned = False
     """Whether the forwarding member has reported that all clients of the `Forward` have left."""
+
+    published_before: StreamPosition | None = None
+    """See `MessagesBeforeForward`."""
+
+    _proposed_after = 0
+    """The last entry that was applied when these writes entered the log. 0: they have not."""
 
     def __init__(self, group: ReplicaContext, member: int, forward: Forward) -> None:
         self.member = member
@@ -44,6 +57,7 @@ class RemoteResponder:
     def name(self, start: int, stop: int, refusals: Mapping[int, Error]) -> Origin:
         """Name these writes for an entry that has them from position `start` to before `stop`."""
         self.needs_replies = self.forward.wants_replies or not (self.is_foreign or self._group.keeps_up(self.member))
+        self._proposed_after = self._group.state.applied
         positions: dict[str, list[int]] = {}
         for position, error in refusals.items():
             positions.setdefault(error.text, []).append(position)
@@ -59,6 +73,10 @@ class RemoteResponder:
             self.on_encoded(encoded_for_member(replies[start:stop], self.resp3, bytes_max) + deferred)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
+        group, index = self._group, self._group.links.message_order.last_entry
+        has_published = 0 < self._proposed_after < index and not self.is_foreign
+        if has_published and group.links.protocols[self.member] >= MESSAGE_STREAMS_SINCE:
+            self._send(MessagesBeforeReply(index))
         *parts, last = in_parts(replies, self._group.settings.message_bytes_max)
         for part in parts:
             self._send(ForwardReply(self.forward.request_id, part, more=True))

@@ -14,11 +14,12 @@ from raftkv.group.parts.effects import Due, Effects
 from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.declared.results import Then
 from raftkv.runtime.disk_thread import Promises
+from raftkv.runtime.peers.links import LinkUser
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.storage.interface import Write
 from raftkv.testing.simulator.disk import Disk
 from raftkv.testing.simulator.network import SimulatedLink
-from raftkv.wire.peer import PeerMessage
+from raftkv.wire.peer import PROTOCOL_VERSION, PeerMessage
 
 Action = Callable[[], None]
 
@@ -33,6 +34,7 @@ class LinkEnd(NamedTuple):
     link: SimulatedLink
     foreign_group: int
     close: Callable[[str], None]
+    protocol: int = PROTOCOL_VERSION
 
     @property
     def instance(self) -> int:
@@ -44,6 +46,10 @@ class SimulatedLinks(dict[int, LinkEnd]):
 
     def __init__(self, send: Callable[[int, PeerMessage], None]) -> None:
         self._send = send
+        self.users: list[LinkUser] = []
+
+    def add_user(self, user: LinkUser) -> None:
+        self.users.append(user)
 
     def to(self, peer: int) -> SimulatedLink | None:
         return self[peer].link if peer in self else None
