@@ -180,11 +180,6 @@ DIFFERENCES: Final = (
         "all members must accept the same commands",
     ),
     KeyDifference(
-        "CONFIG SET notify-keyspace-events with the value that the member already has",
-        "replies before its commit, so it can overwrite a change that another member gets until then",
-        "ioBroker does not start unless the reply is immediate",
-    ),
-    KeyDifference(
         "CONFIG GET requirepass",
         "returns a hash once the cluster has stored the password",
         "the password itself must not be in logs, snapshots and backups",
