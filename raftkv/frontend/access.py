@@ -21,6 +21,7 @@ from raftkv.frontend.cluster_view import host_and_port, is_cluster
 from raftkv.frontend.descriptions import line
 from raftkv.frontend.frontend import DIRTY_READS_DISABLED, ClientState, Frontend
 from raftkv.frontend.handlers.unused_names import value_of
+from raftkv.frontend.script_debugging import DEBUGGED, NO_DEBUGGER
 from raftkv.frontend.shards import DATABASE
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
@@ -65,6 +66,8 @@ def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Err
         return error
     if (client.subscriptions or client.frontend.monitors.clients) and (error := _mode_refusal(client, spec, argv)):
         return error
+    if client.wants_debugger and spec.name in DEBUGGED:
+        return NO_DEBUGGER
     if spec.kind is DIRTY and not client.frontend.settings.client.dirty_reads:
         return DIRTY_READS_DISABLED
     if is_cluster_client(client):

@@ -59,6 +59,7 @@ from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.preparation import may_publish
+from raftkv.frontend.script_debugging import note_debug_mode
 from raftkv.frontend.transaction import (
     QUEUED,
     exec_abort,
@@ -207,6 +208,8 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self._refuse(spec, argv, refused)
                 continue
             assert spec is not None  # otherwise the command is unknown, and refused
+            if spec.name == "script":
+                note_debug_mode(client, argv)
             if client.transaction is not None and spec.in_transaction != "at once":
                 self._answer(queue(client, client.transaction, spec, argv))
                 self.position += 1

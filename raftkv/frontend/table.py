@@ -36,7 +36,7 @@ class CommandTable(dict[bytes, Command]):
             name: (abs(spec.arity) if spec.kind is DIRTY else spec.arity, int(spec.kind))
             for name, spec in commands.items()
             if (name in PING_NAMES or (spec.kind is not LOCAL and name in machine.commands))
-            and spec.name != "function"  # see `function_restore.py`
+            and spec.name not in ("function", "script")  # see `function_restore.py` and `script_debugging.py`
             and not (member.audit is not None and is_audited(spec))
         }
         """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher. A dirty read

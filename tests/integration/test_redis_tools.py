@@ -157,6 +157,24 @@ def test_scripts(member: Member) -> None:
 
 
 @pytest.mark.long
+def test_the_lua_debugger_keeps_no_write_as_in_redis(member: Member, tmp_path: Path) -> None:
+    script = tmp_path / "script.lua"
+    script.write_text("return redis.call('DEL', 'stock')")
+
+    def debugged(port: int) -> bytes:
+        command = ["redis-cli", "-p", str(port), "--ldb", "--eval", str(script)]
+        with RespConnection(port) as server:
+            server.call(b"SET", b"stock", b"1")
+            done = subprocess.run(command, input=b"continue\n", capture_output=True, timeout=60, check=False)
+            assert server.call(b"GET", b"stock") == b"1"
+        return done.stdout
+
+    assert b"the script was not run" in debugged(member.port)
+    with start_redis_server() as port:
+        assert b"rolled back" in debugged(port)
+
+
+@pytest.mark.long
 def test_other_databases_and_repeats(member: Member) -> None:
     cli(member, "flushall")
     assert cli(member, "-n", "3", "-r", "5", "incr", "a") == "1\n2\n3\n4\n5\n"

@@ -442,7 +442,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "SCRIPT DEBUG",
-        "only NO is accepted",
+        "only NO is accepted. After YES or SYNC, the connection's EVAL and EVALSHA are refused until NO",
         "a debugger would stop all members",
     ),
     KeyDifference(

@@ -162,7 +162,7 @@ def reset(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     client.db = 0
     client.resp3 = False
     client.readonly = False
-    client.never_blocks = False
+    client.never_blocks = client.wants_debugger = False
     for part in client.frontend.parts:
         part.on_reset(client)
     client.end_transaction()
