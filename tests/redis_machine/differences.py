@@ -149,7 +149,8 @@ DIFFERENCES: Final = (
         "that has to carry its script to another shard counts as EVAL. Calls inside scripts are counted, but not timed "
         "or logged. Writes add no hits or misses. Short commands share their log "
         "entry's execution time. A command that the cluster could not execute counts only as an error. XREAD with "
-        "BLOCK is counted when it blocks, as is a blocking command that loses an element to another client",
+        "BLOCK is counted each time that it reads, and a blocking command that loses an element to another client "
+        "when it blocks",
         "timing each command would cost as much as a GET",
     ),
     KeyDifference(
