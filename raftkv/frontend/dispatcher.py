@@ -57,6 +57,7 @@ from raftkv.frontend.deferred_messages import (
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
+from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS
 from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.preparation import may_publish
 from raftkv.frontend.script_debugging import note_debug_mode
@@ -64,6 +65,7 @@ from raftkv.frontend.transaction import (
     QUEUED,
     exec_abort,
     exec_request,
+    has_subscriptions,
     must_go_alone,
     queue,
     refuse_watch,
@@ -92,6 +94,9 @@ WATCHED_TOGETHER_MAX: Final = 100
 
 SUBCOMMAND_COST: Final = 300
 """The work of COMMAND INFO for a command with many subcommands."""
+
+NAME_COST: Final = 50
+"""The work of subscribing to a name, on all members together."""
 
 
 _PUBLISHING: Final = frozenset({"publish", "spublish"})
@@ -163,6 +168,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     may_have_transactions: whether the other transactions of this pipeline may be taken as a whole, too.
     began_in_transaction: whether an earlier pipeline has queued commands for an EXEC of this one.
     deferred_bytes: the size of the messages that wait for the machine's replies.
+    must_confirm: whether the replies wait until the other members know of changed subscriptions.
     position: that of the next command.
     is_over: whether the pipeline ends at `position`.
     """
@@ -181,6 +187,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     may_have_transactions: bool = True
     began_in_transaction: bool = False
     deferred_bytes: int = 0
+    must_confirm: bool = False
     position: int = 0
     is_over: bool = False
 
@@ -199,6 +206,8 @@ class Dispatcher(msgspec.Struct, eq=False):
             spec = table.get(argv[0])
             if spec is None or spec.is_divided:
                 spec = table.spec_of(argv)
+            if self.must_confirm and (spec is None or spec.name not in SUBSCRIPTION_COMMANDS):
+                break
             if pause.until_ms and pause.stops(spec, argv, self._queued):
                 self._pause()
                 break
@@ -220,6 +229,9 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self.position += 1
             else:
                 self._take_single(spec, argv)
+        if self.must_confirm and not (client.busy or client.closed):
+            slots, self.slots = self.slots, ReplySlots()
+            client.frontend.confirmations.confirm(client, partial(client.show, slots, client.resp3))
         return len(commands) if client.closed or client.close_when_sent else self.position
 
     # ---- what becomes of a command
@@ -227,7 +239,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _take_single(self, spec: Command, argv: list[bytes]) -> None:
         client = self.client
         if spec.kind is LOCAL:
-            must_wait = self.position > 0 and self._must_find_all_done(spec, argv)
+            must_wait = self.position > 0 and not self.must_confirm and self._must_find_all_done(spec, argv)
             self._execute(client.execute, spec, argv, must_wait=must_wait)
         elif spec.kind is DIRTY and (lag_ms := _lag_ms_of(client, spec, argv)) is not None:
             self._execute(partial(read_within, client, lag_ms), spec, argv, must_wait=bool(self.commands))
@@ -317,10 +329,13 @@ class Dispatcher(msgspec.Struct, eq=False):
             client.tracking.on_command(spec, argv, self._queued)
         if spec.subcommands:
             self.cost += SUBCOMMAND_COST
+        if self._changes_subscriptions(spec) and frontend.confirmations.must_wait:
+            self.must_confirm, client.held = True, bytearray()
+            self.cost += NAME_COST * len(argv)
         reply = handler(spec, argv)
         self._take_reply(spec, argv, reply, noted)
-        has_held = client.held is not None
-        if has_held:  # the pipeline ends here, so that later messages cannot overtake these
+        has_held = client.held is not None and not self.must_confirm
+        if client.held is not None:  # later messages cannot overtake these: the pipeline ends here, or they are held
             self.slots.append(Encoded(client.take_held()))
         if reply is UNFINISHED:  # the rest of the command is left for the next pass
             self.is_over = True
@@ -402,6 +417,11 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _load(self) -> int:
         """What counts against PIPELINE_COST_MAX."""
         return self.cost + self.added_bytes // BYTES_PER_COST
+
+    def _changes_subscriptions(self, spec: Command) -> bool:
+        return spec.name in SUBSCRIPTION_COMMANDS or (
+            spec.name == "exec" and has_subscriptions(self.client.transaction)
+        )
 
     def _may_defer(self, commands: list[list[bytes]], following: list[list[bytes]]) -> bool:
         """Whether the pipeline can have deferred messages, if `following` are the next of its `commands`."""

@@ -34,6 +34,7 @@ from raftkv.frontend.frontend import ClientState, Frontend, Transaction
 from raftkv.frontend.handlers.subscribe import NAMES_PER_PASS
 from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
+from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
 from raftkv.frontend.preparation import PreparedCommands, prepare
 from raftkv.frontend.procedures import is_procedure
@@ -272,6 +273,13 @@ def must_go_alone(client: ClientState) -> bool:
     return transaction.own_commands > 0 or None in client.watched.values() or _is_for_replica(client, transaction)
 
 
+def has_subscriptions(transaction: Transaction | None) -> bool:
+    """Whether the transaction has SUBSCRIBE or a related command."""
+    if transaction is None or not transaction.slow_commands:
+        return False
+    return any(spec.name in SUBSCRIPTION_COMMANDS for spec, _ in transaction.queue)
+
+
 def _node_commands(client: ClientState, transaction: Transaction) -> list[tuple[Command, list[bytes]]]:
     """Return the commands for the machine, if the rules of `cluster_node.py` apply to this transaction."""
     if not is_cluster_client(client) or any(spec.name == "select" for spec, _ in transaction.queue):
@@ -433,6 +441,10 @@ class TransactionRequest(InternalRequest):
     def _end(self, answer: Callable[[], object]) -> None:
         """Answer the client. What it has published to itself follows the reply."""
         self.client.end_transaction()
+        confirmations = self.client.frontend.confirmations
+        if has_subscriptions(self._transaction) and confirmations.must_wait:
+            confirmations.confirm(self.client, answer)
+            return
         held = self.client.take_held()
         answer()
         if held:

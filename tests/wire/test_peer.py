@@ -69,6 +69,8 @@ MESSAGES: list[PeerMessage] = [
     peer.WaitReport(5, 2, [peer.NewWaiter(17, 2**63, 3, [b"BLPOP", b"q", b"0"], 7, 1)], [2**63 - 1]),
     peer.WaitsForgotten(5, 2, 101, [2**63 - 1], {2**63 - 1: [b"LLEN", b"q"]}),
     peer.SubscriberCounts([(0, b"news", 3), (1, b"\xff*", 0)]),
+    peer.CountsQuery(7),
+    peer.CountsReply(7),
     peer.Publications([(0, b"news", b"\0hello"), (2, b"news", b"")]),
     peer.PublicationsDelivered(1000),
     peer.MessagesBeforeForward(2**61, 7),

@@ -36,7 +36,7 @@ def _publish(client: ClientState, kind: NameKind, argv: list[bytes]) -> Reply | 
     if client.may_wait and not publishing.may_publish:
         return UNFINISHED  # nothing is done yet: try again in the next pass
     if client.subscriptions is not None and client.held is None:
-        client.held = []
+        client.held = bytearray()
     copies = publishing.publish(kind, argv)
     if publishing.is_congested and client.may_wait:
         return client.answer_when(lambda: NO_REPLY if publishing.is_congested else copies)

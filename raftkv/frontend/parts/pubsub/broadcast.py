@@ -129,6 +129,10 @@ class Broadcast:
             member.untold[kind][name] = None
         self._send_soon()
 
+    def has_told(self, peer_id: int) -> bool:
+        """Whether all numbers of subscribers have been sent to a member with a link."""
+        return not any(self._members[peer_id].untold.values())
+
     def _send_soon(self) -> None:
         if not self._is_due:
             self._is_due = True

@@ -1,0 +1,161 @@
+"""SUBSCRIBE and UNSUBSCRIBE are confirmed when the other members have the new counts."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftkv.commands.replies import OK, Push, Simple
+from raftkv.frontend.parts.pubsub import broadcast
+from raftkv.frontend.parts.pubsub.confirmations import WAIT_MS_MAX
+from raftkv.wire.peer import FOR_CONFIRMATIONS, FOR_SUBSCRIBERS, CountsQuery
+from tests.support.cluster_nodes import call, words_of
+from tests.support.replies import says
+
+COUNT = "EVAL \"return redis.call('PUBLISH', 'c', 'm')\" 0"
+
+
+class SlowLinks:
+    """The Pub/Sub messages of one member wait until `flow` is called."""
+
+    def __init__(self, cluster, member):
+        self.kept, self._cluster, self._member, self._deliver = [], cluster, member, cluster.deliver
+        cluster.deliver = self._keep
+
+    def _keep(self, sender, sends):
+        is_slow = sender == self._member
+        kept = [each for each in sends if is_slow and type(each[1]) in FOR_SUBSCRIBERS | FOR_CONFIRMATIONS]
+        self.kept += kept
+        self._deliver(sender, [each for each in sends if each not in kept])
+
+    def flow(self):
+        kept, self.kept = self.kept, []
+        self._deliver(self._member, kept)
+        self._cluster.run()
+
+
+@pytest.fixture
+def three(make_cluster):
+    cluster = make_cluster(voters=3)
+    cluster.open(2)
+    cluster.open(3)
+    return cluster
+
+
+def send(client, *lines):
+    client.send(*map(words_of, lines))
+
+
+def received(client):
+    found = []
+    while not client.is_silent:
+        found.append(client.receive())
+    return found
+
+
+@pytest.mark.parametrize(
+    ("subscribe", "publish"),
+    [("SUBSCRIBE c", "PUBLISH c m"), ("PSUBSCRIBE ?", COUNT), ("SSUBSCRIBE c", "SPUBLISH c m")],
+)
+def test_the_confirmation_waits_for_the_counts(three, subscribe, publish):
+    client, publisher, links = three.connect(at=3), three.connect(at=2), SlowLinks(three, 3)
+    for line, count in ((subscribe, 1), (subscribe.replace("SUBSCRIBE", "UNSUBSCRIBE"), 0)):
+        send(client, line)
+        three.advance(WAIT_MS_MAX - 100)
+        assert client.is_silent
+        links.flow()
+        assert client.receive() == [*words_of(line.lower()), count]
+        assert call(publisher, publish) == count
+        three.advance(100)
+        assert len(received(client)) == count
+
+
+@pytest.mark.long
+def test_it_waits_for_the_members_of_other_shards(make_cluster):
+    cluster = make_cluster()
+    cluster.add_group(2, [2])
+    client, publisher, links = cluster.connect(at=2), cluster.connect(), SlowLinks(cluster, 2)
+    send(client, "SUBSCRIBE c")
+    assert client.is_silent
+    links.flow()
+    assert client.receive() == [b"subscribe", b"c", 1]
+    assert call(publisher, COUNT) == 1
+
+
+def test_a_pipeline_takes_one_round_trip_and_keeps_its_order(three):
+    client, links = three.connect(at=3, resp3=True), SlowLinks(three, 3)
+    send(client, "PING", *(f"SUBSCRIBE {number}" for number in range(200)), "SUBSCRIBE", "SUBSCRIBE c", "SET a 1")
+    assert received(client) == [Simple("PONG")]
+    assert call(three.connect(at=3), "PUBLISH 7 early") == 1
+    assert call(three.connect(), "GET a") is None
+    assert sum(isinstance(message, CountsQuery) for _, message in links.kept) == 2
+    links.flow()
+    *confirmed, refused, last, message, written = received(client)
+    assert confirmed == [Push([b"subscribe", b"%d" % number, number + 1]) for number in range(200)]
+    assert says(refused, "wrong number")
+    assert (last, message, written) == (Push([b"subscribe", b"c", 201]), Push([b"message", b"7", b"early"]), OK)
+
+
+@pytest.mark.parametrize("more", [[], ["SET a 1"]])
+def test_a_transaction_waits_too(three, more):
+    client, links = three.connect(at=3), SlowLinks(three, 3)
+    send(client, "MULTI", *more, "SUBSCRIBE c")
+    received(client)
+    send(client, "EXEC")
+    three.advance(100)
+    assert client.is_silent
+    links.flow()
+    assert client.receive()[-1] == [b"subscribe", b"c", 1]
+
+
+def test_the_query_follows_counts_that_take_several_frames(three, monkeypatch):
+    monkeypatch.setattr(broadcast, "FRAME_BYTES", 100)
+    client, links = three.connect(at=3), SlowLinks(three, 3)
+    send(client, "SUBSCRIBE " + " ".join(map(str, range(20))))
+    kinds = [type(message) for peer, message in links.kept if peer == 1]
+    assert kinds.index(CountsQuery) == len(kinds) - 1 > 5
+
+
+def test_a_late_member_is_waited_for_once(three):
+    client, links = three.connect(), SlowLinks(three, 3)
+    send(client, "SUBSCRIBE a")
+    three.advance(WAIT_MS_MAX)
+    assert client.receive() == [b"subscribe", b"a", 1]
+    assert client.ask("SUBSCRIBE b") == [b"subscribe", b"b", 2]
+    links.flow()
+    send(client, "SUBSCRIBE c")
+    assert client.is_silent
+
+
+def test_a_broken_link_ends_the_wait(three):
+    client = three.connect()
+    SlowLinks(three, 3)
+    send(client, "SUBSCRIBE a")
+    three.frontend.confirmations.on_link_down(3)
+    assert client.wait(50) == [b"subscribe", b"a", 1]
+
+
+def test_the_last_release_is_neither_asked_nor_waited_for(three):
+    link_to = three.frontend.links.get
+
+    def old_link_to(peer):
+        link = link_to(peer)
+        link.protocol = 11
+        return link
+
+    three.frontend.links.get = old_link_to
+    three.link(1, 2)
+    three.link(1, 3)
+    links = SlowLinks(three, 1)
+    assert three.connect().ask("SUBSCRIBE a") == [b"subscribe", b"a", 1]
+    assert CountsQuery not in {type(message) for _, message in links.kept}
+
+
+def test_held_messages_count_against_the_output_limit(three):
+    client, publisher = three.connect(), three.connect()
+    assert call(publisher, "CONFIG SET client-output-buffer-limit 'pubsub 200000 0 0'") == OK
+    SlowLinks(three, 3)
+    send(client, "SUBSCRIBE a")
+    for _ in range(5):
+        publisher.call(b"PUBLISH", b"a", b"x" * 50_000)
+    assert client.connection.closed
+    assert not three.frontend.confirmations._waiting
