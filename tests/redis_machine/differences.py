@@ -377,14 +377,13 @@ DIFFERENCES: Final = (
         "scripts",
         "`pairs()`, cjson and cmsgpack iterate in insertion order. `#` may differ for arrays with holes. The call "
         "depth is limited to 400, and a loop with closures counts as a call. `os.clock` counts steps, KEYS is sorted, "
-        "`redis.log` does nothing, and PUBLISH returns 0. Functions such as `math.log10` may differ in the last of 17 "
-        "digits",
-        "scripts must be deterministic, and subscribers differ between members",
+        "and `redis.log` does nothing. Functions such as `math.log10` may differ in the last of 17 digits",
+        "scripts must be deterministic",
     ),
     KeyDifference(
         "server commands in scripts",
         "INFO has only `redis_version`, `arch_bits`, `loading`, `role` and the numbers of keys. MEMORY USAGE estimates "
-        "from the first members, and differs from the reply outside of scripts. PUBSUB sees no subscribers. WAIT and "
+        "from the first members, and differs from the reply outside of scripts. WAIT and "
         "WAITAOF count no replicas. CLUSTER has only KEYSLOT. The other subcommands of MEMORY, all HELP, COMMAND, "
         "SLOWLOG, COMMANDLOG, LASTSAVE, LOLWUT, MIGRATE, RESTORE-ASKING, CLUSTERSCAN, PFDEBUG, PFSELFTEST, ASKING, "
         "READONLY and READWRITE are refused",
@@ -471,7 +470,7 @@ DIFFERENCES: Final = (
         "SUBSCRIBE, PSUBSCRIBE, PUBLISH",
         "limited to 100000 subscriptions per client, 10000 distinct patterns (100 with `?` or `[` after a `*`), and "
         "1024 bytes per channel name",
-        "each message is matched against all patterns, and every member counts all subscribers",
+        "a message may have to be matched against all patterns, and every member counts all subscribers",
     ),
     KeyDifference(
         "MONITOR",

@@ -33,8 +33,6 @@ MAIN_DIFFERENCES = """\
 - **Memory is [limited by default](../operations/memory.md),** and `maxmemory` counts the whole process.
 - **A script cannot be killed.** It is aborted, and keeps its writes, if its work is
   [out of proportion](limits.md#scripts) to its input and data.
-- **`PUBLISH` returns 0 in scripts,** although the message is delivered. So Redisson's
-  [expiry listeners miss most events](../guides/applications.md#ruby-go-java-and-net).
 - **Commands and transactions have [limits of size and work](limits.md#commands-and-values),** and `WATCH` expires.
 - **Unordered replies come in another order,** such as those of `KEYS`, `SCAN`, `SMEMBERS` and Lua's `pairs()`.
 - **Variables of a function library are reset for each `FCALL`.** Store lasting values in keys.
