@@ -53,7 +53,7 @@ def matching(pattern: bytes, names: Collection[bytes]) -> list[bytes]:
         return [name for name in names if name[:size] == beginning]  # most patterns are like this
     fits = glob_matcher(pattern)
     if may_be_slow(pattern) and _longest_part(pattern) * sum(map(len, names)) > _TRIES_MAX:
-        raise Refused(_TOO_LONG)
+        raise Refused(_TOO_LONG, is_limit=True)
     return list(filter(fits, names))
 
 
@@ -94,7 +94,7 @@ def glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
     """Return a function that tells whether a name matches the whole `pattern`. Raises Refused if the pattern is too
     long."""
     if len(pattern) > PATTERN_BYTES_MAX:
-        raise Refused(_TOO_LONG)
+        raise Refused(_TOO_LONG, is_limit=True)
     if not pattern:
         return lambda key: not key
     if _longest_part(pattern) > _PART_BYTES_MAX and not may_be_slow(pattern):

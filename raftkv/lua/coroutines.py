@@ -17,7 +17,7 @@ from raftkv.lua.arguments import bad_argument
 from raftkv.lua.base import spend_for_error
 from raftkv.lua.numbers import to_text
 from raftkv.lua.operations import CHUNK, is_lua_function, stack_overflow
-from raftkv.lua.values import CALL_DEPTH_MAX, Coroutine, Function, LuaError, Runtime, Value, all_of
+from raftkv.lua.values import CALL_DEPTH_MAX, Coroutine, Function, LimitError, LuaError, Runtime, Value, all_of
 
 _RESUME_LEVELS: Final = 4
 _BLOCK_LEVELS: Final = 2
@@ -72,7 +72,7 @@ def library(runtime: Runtime) -> dict[bytes, Function]:
             if is_fine:
                 return results
             error = to_text(results[0]) if results[0].__class__ is float else results[0]
-            raise LuaError(error, int(error.__class__ is bytes))
+            raise (LimitError if coroutine.is_at_limit else LuaError)(error, int(error.__class__ is bytes))
 
         return go_on
 
@@ -94,10 +94,12 @@ def library(runtime: Runtime) -> dict[bytes, Function]:
 def _resume(runtime: Runtime, coroutine: Coroutine, values: tuple[Value, ...], suspend: Function) -> list[Value]:
     """Return `true` and what the coroutine yields or returns, or `false` and its error."""
     runtime.spend(_RESUME_STEPS + len(values) // _VALUES_PER_STEP)
+    coroutine.is_at_limit = False
     if coroutine.status != b"suspended":
         return [False, b"cannot resume %b coroutine" % coroutine.status]
     depth, outer = runtime.depth, runtime.kept.get(_RUNNING)
     if depth + _RESUME_LEVELS >= CALL_DEPTH_MAX:
+        coroutine.is_at_limit = True
         return [False, b"C stack overflow"]
     if outer is not None:
         outer.status = b"normal"
@@ -108,6 +110,7 @@ def _resume(runtime: Runtime, coroutine: Coroutine, values: tuple[Value, ...], s
         runtime.spend(len(results) // _VALUES_PER_STEP)
     except LuaError as error:
         spend_for_error(runtime, error)
+        coroutine.is_at_limit = isinstance(error, LimitError)
         return [False, error.value]
     finally:
         coroutine.status = b"suspended" if coroutine.calls else b"dead"

@@ -28,6 +28,7 @@ from raftkv.lua.values import (
     TABLE_BYTES,
     TEXT_BYTES,
     Function,
+    LimitError,
     LuaError,
     OutOfSteps,
     Runtime,
@@ -116,7 +117,7 @@ def _wrong(action: str, value: Value, name: str) -> LuaError:
 
 def stack_overflow() -> LuaError:
     """Return the error for too many calls inside each other."""
-    return LuaError(b"stack overflow")
+    return LimitError(b"stack overflow")
 
 
 def unknown_global(name: bytes) -> Value:

@@ -11,7 +11,7 @@ from typing import Final
 
 from raftkv.lua import tree
 from raftkv.lua.operations import LONG
-from raftkv.lua.values import LuaError
+from raftkv.lua.values import LimitError
 
 LEVELS_MAX: Final = 100
 """How deep expressions and blocks may be nested. Lua allows 200. Python's own compiler would fail a little later."""
@@ -90,9 +90,9 @@ class Scopes:
         self._visit_function(program)
         self._find_kinds()
 
-    def _refusal(self, message: bytes) -> LuaError:
+    def _refusal(self, message: bytes) -> LimitError:
         """Return the error for a program that cannot be compiled."""
-        return LuaError(b"%b:%d: %b" % (self._name, max(1, self._function.line), message), 0)
+        return LimitError(b"%b:%d: %b" % (self._name, max(1, self._function.line), message), 0)
 
     # ---- kinds
 

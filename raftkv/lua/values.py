@@ -138,6 +138,10 @@ class LuaError(Exception):
         self.functions_left = 0
 
 
+class LimitError(LuaError):
+    """An error at a limit that Lua in Redis does not have, or only much later."""
+
+
 class OutOfSteps(Exception):
     """The script has used up its steps. Nothing in the script can catch this."""
 
@@ -261,13 +265,15 @@ class Coroutine:
     function: what it begins with.
     status: what `coroutine.status` returns.
     calls: its calls that are on the stack, from the outermost one. Each has the levels that it adds to `Runtime.depth`.
+    is_at_limit: whether a `LimitError` has ended its last resumption.
     """
 
-    __slots__ = ("calls", "function", "status")
+    __slots__ = ("calls", "function", "is_at_limit", "status")
 
     def __init__(self, function: Function) -> None:
         self.function = function
         self.status = b"suspended"
+        self.is_at_limit = False
         self.calls: list[tuple[Generator[Any, Any, Any], int]] = []
 
 
@@ -505,7 +511,7 @@ class Runtime:
         if not callable(function):
             function, arguments = self._call_handler(function), (function, *arguments)
         if self.depth >= CALL_DEPTH_MAX:
-            raise LuaError(b"stack overflow")
+            raise LimitError(b"stack overflow")
         if next(self.steps, self) is self:
             raise OutOfSteps
         if len(arguments) >= 16:

@@ -84,15 +84,23 @@ class Allowance:
         self._charge(units)
         self._cost_left -= units + already_charged
         if self._cost_left < 0:
-            raise Refused("ERR the command is too much work, and was not executed: use fewer keys, paths or values")
+            raise Refused(
+                "ERR the command is too much work, and was not executed: use fewer keys, paths or values", is_limit=True
+            )
 
     def check_size(self, size_bytes: int, values: int = 0) -> None:
         if size_bytes > self.bytes_max:
-            raise Refused(f"ERR a JSON document can have at most {self.bytes_max} bytes ({BYTES_SETTING})")
+            raise Refused(
+                f"ERR a JSON document can have at most {self.bytes_max} bytes ({BYTES_SETTING})", is_limit=True
+            )
         if values > self.values_max:
-            raise Refused(f"ERR a JSON document can have at most {self.values_max} values ({VALUES_SETTING})")
+            raise Refused(
+                f"ERR a JSON document can have at most {self.values_max} values ({VALUES_SETTING})", is_limit=True
+            )
 
     def add_to_reply(self, size_bytes: int) -> None:
         self._reply_bytes += size_bytes
         if self._reply_bytes > REPLY_BYTES_MAX:
-            raise Refused(f"ERR a JSON reply can have at most {REPLY_BYTES_MAX >> 20} MiB: ask for less at a time")
+            raise Refused(
+                f"ERR a JSON reply can have at most {REPLY_BYTES_MAX >> 20} MiB: ask for less at a time", is_limit=True
+            )

@@ -39,7 +39,7 @@ _AS_IN_JSON: Final = {b"\\'": b"'", b'"': b'\\"'}
 def compile_path(text: bytes, is_revised: bool = False) -> Path:
     """`is_revised`: see `Path`. Raises Refused."""
     if len(text) > PATH_BYTES_MAX:
-        raise Refused(f"ERR a JSON path can have at most {PATH_BYTES_MAX} bytes")
+        raise Refused(f"ERR a JSON path can have at most {PATH_BYTES_MAX} bytes", is_limit=True)
     full = _with_root(text)
     try:
         shown = full.decode()
@@ -116,7 +116,9 @@ class _Parser:
     def _either(self) -> Condition:
         self._depth += 1
         if self._depth > FILTER_DEPTH_MAX:
-            raise Refused(f"ERR a JSON path can have at most {FILTER_DEPTH_MAX} levels of filters and parentheses")
+            raise Refused(
+                f"ERR a JSON path can have at most {FILTER_DEPTH_MAX} levels of filters and parentheses", is_limit=True
+            )
         conditions = self._separated(self._both, b"||")
         self._depth -= 1
         return _combined(any, conditions)

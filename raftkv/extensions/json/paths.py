@@ -43,7 +43,9 @@ class Traversal:
     def step(self, count: int) -> None:
         self.steps += count
         if self.steps > PATH_STEPS_MAX:
-            raise Refused(f"ERR a JSON path can take at most {PATH_STEPS_MAX} steps: use a more specific path")
+            raise Refused(
+                f"ERR a JSON path can take at most {PATH_STEPS_MAX} steps: use a more specific path", is_limit=True
+            )
 
     def follow(self, selectors: Sequence[Selector], start: Any) -> list[PathMatch]:
         matches = [PathMatch(start)]

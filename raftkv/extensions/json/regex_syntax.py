@@ -110,7 +110,9 @@ class _Parser:
 
     def _alternation(self, depth: int) -> Alternation:
         if depth > REGEX_DEPTH_MAX:
-            raise Refused(f"ERR a regular expression can have at most {REGEX_DEPTH_MAX} levels of parentheses")
+            raise Refused(
+                f"ERR a regular expression can have at most {REGEX_DEPTH_MAX} levels of parentheses", is_limit=True
+            )
         branches: list[list[RegexNode]] = [[]]
         while self._at < len(self._pattern) and self._pattern[self._at] != ")":
             if self._take("|"):

@@ -141,7 +141,7 @@ class ScriptStore:
         if sha in self.loaded:
             return
         if self._loaded_bytes + len(text) > SCRIPTS_BYTES_MAX:
-            raise Refused(_STORE_FULL)
+            raise Refused(_STORE_FULL, is_limit=True)
         self._evaled_bytes -= len(self.evaled.pop(sha, b""))
         self.loaded[sha] = text
         self._loaded_bytes += len(text)
@@ -150,7 +150,7 @@ class ScriptStore:
         """Set all libraries and functions. Raises Refused if there is no room."""
         size_bytes = sum(map(len, libraries.values()))
         if size_bytes > max(SCRIPTS_BYTES_MAX, self._library_bytes):
-            raise Refused(_STORE_FULL)
+            raise Refused(_STORE_FULL, is_limit=True)
         self._note_changes(libraries)
         self.libraries, self.functions, self._library_bytes = libraries, functions, size_bytes
 

@@ -15,7 +15,7 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.packed import packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
-from raftkv.redis.rdb import Malformed
+from raftkv.redis.rdb import TOO_LARGE_UNPACKED, TOO_MANY_MEMBERS, Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
 from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.module.value import ModuleValue
@@ -45,7 +45,7 @@ tell Redis how much the key was used. raftkv only checks them, and the key count
 def dump(db: Database, argv: list[bytes]) -> Reply:
     value = db.peek(argv[1])
     if isinstance(value, String) and len(value) > DUMPED_BYTES_MAX:
-        return _TOO_LONG
+        raise Refused(_TOO_LONG, is_limit=True)
     if value is None:
         return None
     payload = payload_of(db.keyspace.registry, value, db.keyspace.date_ahead_ms, db.keyspace.version)
@@ -80,7 +80,9 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
         )
     except WrongFooter:
         return WRONG_FOOTER
-    except Malformed:
+    except Malformed as error:
+        if str(error) in (TOO_MANY_MEMBERS, TOO_LARGE_UNPACKED):
+            raise Refused(_MALFORMED.text, is_limit=True) from None
         return _MALFORMED
     keyspace = db.keyspace
     if isinstance(value, ModuleValue):

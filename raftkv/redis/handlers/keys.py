@@ -168,7 +168,7 @@ def flushall(db: Database, argv: list[bytes]) -> Reply:
     keyspace = db.keyspace
     if (keyspace.elsewhere or keyspace.spread) and keyspace.is_scripting:
         with_slots = (group for owner in keyspace.spread.values() for group in owner.groups)
-        return across_groups([keyspace.group, *keyspace.elsewhere.values(), *with_slots])
+        raise Refused(across_groups([keyspace.group, *keyspace.elsewhere.values(), *with_slots]), is_limit=True)
     for database in keyspace.databases:
         database.clear()
     return OK

@@ -127,7 +127,7 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     options = _options(argv[2:], may_store=may_store)
     reach = db.keyspace.reach_of(db.number, argv[1:2] if options.target is None else [argv[1], options.target])
     if reach is not None and not reaches_patterns(reach, [options.by or b"", *options.get_patterns]):
-        raise Refused(_OTHER_SLOTS)
+        raise Refused(_OTHER_SLOTS, is_limit=True)
     found = db.peek(argv[1])
     if options.is_unsorted and isinstance(found, List | SortedSet):
         elements = _stored_part(found, options)
@@ -244,7 +244,7 @@ def _look_up_all(db: Database, patterns: Sequence[bytes], elements: list[bytes])
     # Check the lengths before converting ropes to bytes: twenty sparse strings would take 10 GB of memory.
     long_bytes = sum(size for each in found if each is not None and (size := len(each)) >= ROPE_BYTES_MIN)
     if long_bytes > _LONG_BYTES_MAX and db.keyspace.budget.refuses_repeated:
-        raise Refused(_TOO_LONG)
+        raise Refused(_TOO_LONG, is_limit=True)
     return [each if each is None else each[:] for each in found]
 
 

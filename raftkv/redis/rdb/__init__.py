@@ -29,3 +29,5 @@ class Malformed(Exception):
 
 
 TOO_MANY_MEMBERS: Final = "too many members for a payload of this length"
+TOO_LARGE_UNPACKED: Final = "the compressed strings are too large"
+"""These two are limits of raftkv. Redis would accept the payload."""

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from raftkv.commands.numbers import parse_integer
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.versions import NEWEST, PORTABLE_LISTPACKS_SINCE
-from raftkv.redis.rdb import TOO_MANY_MEMBERS, Malformed, listpack
+from raftkv.redis.rdb import TOO_LARGE_UNPACKED, TOO_MANY_MEMBERS, Malformed, listpack
 from raftkv.redis.rdb.lzf import decompress
 from raftkv.redis.types.string.rope import STRING_BYTES_MAX
 
@@ -254,7 +254,7 @@ class FieldReader:
         packed_length, length = self.length(), self.length()
         packed = self.take(packed_length)
         if length > self.unpacking_room:
-            raise Malformed("the compressed strings are too large")
+            raise Malformed(TOO_LARGE_UNPACKED)
         self.unpacking_room -= length
         if self._on_unpacked is not None:
             self._on_unpacked(length)

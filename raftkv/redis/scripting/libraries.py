@@ -95,7 +95,7 @@ class Libraries:
         self.work = 0 if library is None else library.work
         if library is not None:
             if library.registrations > registrations_max:
-                raise Refused(_TOO_MANY_FUNCTIONS)
+                raise Refused(_TOO_MANY_FUNCTIONS, is_limit=True)
             return library
         name, code = library_shebang(text)
         loader = translated(self._loading, code, _SOURCE, _CANNOT_COMPILE)
@@ -169,7 +169,7 @@ class Libraries:
             raise LuaError(b"attempt to call field 'register_function' (a nil value)")
         self._registrations += 1
         if self._registrations > self._registrations_max:
-            raise Refused(_TOO_MANY_FUNCTIONS)
+            raise Refused(_TOO_MANY_FUNCTIONS, is_limit=True)
         self._runner.runtime.spend_newly(_REGISTRATION_STEPS)
         function = _named(arguments[0]) if len(arguments) == 1 else _by_place(arguments)
         if not is_name(function.name):

@@ -266,7 +266,10 @@ def xnack(db: Database, argv: list[bytes]) -> Reply:
 def _check_count(ids: int) -> None:
     """Raises Refused if XCLAIM or XNACK has too many IDs."""
     if ids > costs.CLAIMED_IDS_MAX:
-        raise Refused(f"at most {costs.CLAIMED_IDS_MAX} IDs are possible at a time; the command was not carried out")
+        raise Refused(
+            f"at most {costs.CLAIMED_IDS_MAX} IDs are possible at a time; the command was not carried out",
+            is_limit=True,
+        )
 
 
 @command("xpending", -3, "readonly", keys="RO access", cost=costs.stream_pending)

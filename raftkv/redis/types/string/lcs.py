@@ -61,10 +61,10 @@ def lcs(db: Database, argv: list[bytes]) -> Reply:
         return _NOT_STRINGS
     options = _options(argv)
     table_bytes = (len(first) + 1) * (len(second) + 1) * _TABLE_CELL_BYTES
-    if table_bytes > STRING_BYTES_MAX or len(first) > _FIRST_BYTES_MAX:
+    if table_bytes > STRING_BYTES_MAX:
         return _TOO_LARGE
-    if len(second) > _SECOND_BYTES_MAX and b"LEN" not in options:
-        return _TOO_LARGE
+    if len(first) > _FIRST_BYTES_MAX or (len(second) > _SECOND_BYTES_MAX and b"LEN" not in options):
+        raise Refused(_TOO_LARGE.text, is_limit=True)
     first, second = first[:], second[:]
     if b"LEN" in options:
         return _length_in(second, _table_rows(first, second))

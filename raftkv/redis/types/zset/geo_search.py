@@ -350,7 +350,8 @@ def _check_polygon(source: SortedSet, corners: Sequence[tuple[float, float]]) ->
     if places * units > REPEATED_COST_MAX:
         raise Refused(
             f"{len(corners)} corners are too many for the {places} places around the polygon; the command was not"
-            " carried out. Use fewer corners, or a smaller area"
+            " carried out. Use fewer corners, or a smaller area",
+            is_limit=True,
         )
 
 
