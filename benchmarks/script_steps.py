@@ -21,7 +21,7 @@ from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.engine.script_store import STEPS_MAX
 from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import PREPARATION, Extremes
-from tests.redis_machine.casework import MachineClient, context
+from tests.redis_machine.casework import MachineClient, context, write_without_undo
 
 STEPS = 50_000
 """A case runs for this many steps. The time that is shown is that of the whole limit."""
@@ -84,7 +84,7 @@ def _measured(
     seconds = inf
     for _ in range(REPETITIONS):
         began = time.process_time()
-        [reply] = client.machine.handle_write(entry, [[b"EVAL", text, b"0", *arguments]])
+        [reply] = write_without_undo(client.machine, entry, [[b"EVAL", text, b"0", *arguments]])
         seconds = min(seconds, time.process_time() - began)
     shown = getattr(reply, "text", repr(reply))
     return seconds * STEPS_MAX / STEPS, name, "" if "script-steps-max" in shown else f"   !! {shown[:80]}"

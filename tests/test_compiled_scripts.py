@@ -20,6 +20,7 @@ from raftkv.machine.interface import Context
 from raftkv.redis.engine.versions import NEWEST, SECOND_RELEASE
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.backlogs import use_small_base
+from tests.redis_machine.casework import write_without_undo
 from tests.redis_machine.test_allowance import LINEAR, holding, script
 
 pytestmark = pytest.mark.slow
@@ -48,7 +49,9 @@ def transcript() -> str:
         for steps_max in range(1, 1000):
             machine.keyspace.scripts.steps_max = steps_max
             entry = Context(index=len(lines) + 1, term=1, time_ms=1, seed=1, version=version)
-            _, reply = machine.handle_write(entry, [[b"FLUSHALL"], [b"EVAL", SCRIPT, b"2", b"list", b"job", job]])
+            _, reply = write_without_undo(
+                machine, entry, [[b"FLUSHALL"], [b"EVAL", SCRIPT, b"2", b"list", b"job", job]]
+            )
             lines.append(repr((reply, machine.state_hash(), machine.keyspace.budget.units, runtime.bytes_left)))
             if isinstance(reply, list):
                 break

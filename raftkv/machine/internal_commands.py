@@ -23,6 +23,15 @@ WatchStamp = tuple[int, bytes, int]
 """(database, key, stamp). The stamp is the version that WATCH replied: see `redis/engine/watches.py`."""
 
 
+class Pin(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The times and the seed that a transaction has instead of those of its entry (`redis/pinning.py`)."""
+
+    time_ms: int
+    date_ahead_ms: int
+    script_time_us: int
+    seed: int
+
+
 class WatchedTransaction(msgspec.Struct, array_like=True):
     """The argument of the internal command EXEC.
 
@@ -33,16 +42,20 @@ class WatchedTransaction(msgspec.Struct, array_like=True):
     commands: list[list[bytes]]
     databases: dict[int, int]
     watched: list[WatchStamp]
+    pin: Pin | None = None
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 decode_transaction: Final = msgspec.msgpack.Decoder(WatchedTransaction).decode
 
 
-def exec_command(commands: list[list[bytes]], databases: dict[int, int], watched: list[WatchStamp]) -> list[bytes]:
+def exec_command(
+    commands: list[list[bytes]], databases: dict[int, int], watched: list[WatchStamp], pin: Pin | None = None
+) -> list[bytes]:
     """Make the internal command for a transaction. Its reply is the array of replies, or NULL_ARRAY if a watched key
     has changed."""
-    return [EXEC, _encode(WatchedTransaction(commands, databases, watched))]
+    fields = commands, databases, watched
+    return [EXEC, _encode(fields if pin is None else (*fields, pin))]  # older members have no such field
 
 
 def keeping_watches(watched: list[WatchStamp]) -> list[WatchStamp]:

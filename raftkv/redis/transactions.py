@@ -11,16 +11,18 @@ handles its own commands of the same names first.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
 import msgspec
 
+from raftkv.commands.command import WRITE
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply, unknown_command
+from raftkv.machine.envelope import unwrap
 from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
-from raftkv.redis import partial_writes
 from raftkv.redis.admission.check import admits, granted_units, is_bounded, is_light, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.limits import TRANSACTION_TOO_LONG, Budget, admitted_budgets, are_unspent
+from raftkv.redis.engine.limits import HALT_UNITS, TRANSACTION_TOO_LONG, Budget, admitted_budgets, are_unspent
 from raftkv.redis.engine.versions import (
     COUNTED_WORK_SINCE,
     KEPT_WATCHES_SINCE,
@@ -28,6 +30,11 @@ from raftkv.redis.engine.versions import (
     WHOLE_TRANSACTIONS_SINCE,
 )
 from raftkv.redis.engine.watches import REUSE_MS
+from raftkv.redis.pinning import pinned
+from raftkv.redis.types.module.value import MODULE
+from raftkv.redis.undoing import end_attempt, refuse_undone
+
+_RUNNING_SCRIPTS: Final = ("eval", "evalsha", "fcall")
 
 Run = Callable[[Keyspace, list[list[bytes]], Mapping[int, int]], list[Reply]]
 """(keyspace, commands, their databases) -> their replies"""
@@ -53,6 +60,11 @@ def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWo
             unwatch(keyspace, transaction.watched)
         if not unchanged:
             return NULL_ARRAY
+    attempt = 0
+    if not is_read:
+        attempt = keyspace.attempts = keyspace.attempts + 1
+        if attempt == keyspace.undone_attempt:
+            return refuse_undone(keyspace)
     whole, whole_reading = keyspace.budget, keyspace.reading_budget
     if whole.units:
         whole.spend(0)
@@ -62,19 +74,37 @@ def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWo
         return TRANSACTION_TOO_LONG
     keyspace.budget, keyspace.reading_budget = budget, reading_budget
     try:
-        replies = run(keyspace, transaction.commands, transaction.databases)
-        for reply in () if is_read else replies:
-            if type(reply) is Error or budget.stopped_script:  # a wrapper can hide the error of a script
-                partial_writes.check_transaction(keyspace, transaction.commands, replies)
-                break
+        if transaction.pin is None:
+            replies = run(keyspace, transaction.commands, transaction.databases)
+        else:
+            with pinned(keyspace, transaction.pin):
+                replies = run(keyspace, transaction.commands, transaction.databases)
     finally:
         if not are_unspent(keyspace.budget, reading_budget):
+            if budget.units > HALT_UNITS:
+                budget.units -= HALT_UNITS + 1
             budget.earnings = None  # they can be large, and the runner still refers to the budget
             whole.include(keyspace.budget)
             whole_reading.include(reading_budget)
             keyspace.bounded_budgets = admitted_budgets(is_bounded=True)
         keyspace.budget, keyspace.reading_budget = whole, whole_reading
+    if budget.stop is not None:
+        stop = budget.stop._replace(subject=f"{budget.stop.subject} in a transaction")
+        has_written = budget.has_written or _has_written(keyspace, transaction.commands, replies)
+        error = end_attempt(keyspace, attempt, stop, has_written=has_written)
+        return error if keyspace.can_undo else replies
     return TRANSACTION_TOO_LONG if is_read and budget.has_refused else replies
+
+
+def _has_written(keyspace: Keyspace, commands: list[list[bytes]], replies: list[Reply]) -> bool:
+    """Whether a built-in write has succeeded. During a commit, other groups execute theirs."""
+    for command, reply in zip(commands, replies, strict=False):
+        spec = keyspace.registry.keys.spec_of(unwrap(command)) if command else None
+        if spec is None or spec.kind is not WRITE or type(reply) is Error:
+            continue
+        if spec.name not in _RUNNING_SCRIPTS and MODULE not in spec.flags:
+            return True
+    return keyspace.is_committing
 
 
 def _admit(

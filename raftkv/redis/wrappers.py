@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Reply, unknown_command
+from raftkv.redis import transaction_reads
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.versions import SECOND_RELEASE
 from raftkv.redis.handlers.costs import spending
@@ -33,18 +34,29 @@ class Use(NamedTuple):
     notifies: bool = False
     """Whether somebody listens to notifications, or a stream records the changes of keys."""
 
+    is_queued: bool = False
+    """Whether the commands are those of a transaction that writes (`transaction_reads.py`)."""
+
 
 def wrapped(registry: Registry, spec: Command, use: Use) -> Handler:
     """Return the handler of a command for this use."""
     is_read = spec.kind is not Kind.WRITE
+    if is_read and use.is_queued and transaction_reads.can_meet_limit(spec):
+        ordinary = wrapped(registry, spec, use._replace(is_queued=False))
+        return transaction_reads.in_transaction(spec, _wrapped(registry, spec, use), ordinary)
     if is_read and not use.wants_replies:
         return _skip
+    return _wrapped(registry, spec, use._replace(is_queued=False))
+
+
+def _wrapped(registry: Registry, spec: Command, use: Use) -> Handler:
+    has_reading_budget = use.is_entry and spec.kind is not Kind.WRITE and not use.is_queued
     handler: Handler = spec.handler
     for wrap, is_needed in (  # from the inside to the outside
         (counting, True),  # inside the cost: a command that is too much work has looked up no key
         (_measured, use.wants_replies),  # it takes a microsecond, so members do it only for their own clients
         (spending, not use.wants_replies),  # `_measured` includes it
-        (_on_reading_budget, use.is_entry and is_read),  # outside the cost, which is taken from this budget
+        (_on_reading_budget, has_reading_budget),  # outside the cost, which is taken from this budget
         (_known_since, use.is_entry and any(each.version > SECOND_RELEASE for each in (spec, *spec.subcommands))),
     ):
         if is_needed:

@@ -24,7 +24,7 @@ from raftkv.redis.handlers import costs
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS
 from raftkv.wire.resp_encode import encode
-from tests.redis_machine.casework import START_MS, context
+from tests.redis_machine.casework import START_MS, context, write_without_undo
 
 # H, S, Z, L: a key that is mostly a hash, a set, a sorted set or a list. K: any key. N: a name. V: a value. I: an
 # integer. F: a score. C: a count. R: a rank. The words behind "*" come several times.
@@ -136,7 +136,7 @@ def run(chance: Random, entries: int, *, has_streams: bool) -> Iterator[str]:
         if all((spec := COMMANDS.get(argv[0])) and spec.kind is Kind.READ for argv in commands):
             replies = machine.handle_read(ReadContext(time_ms, {}, 0), commands)
         else:
-            replies = machine.handle_write(entry, commands)
+            replies = write_without_undo(machine, entry, commands)
         if 0.15 <= what < 0.17:
             watched.append((0, commands[0][1], replies[0]))
         assert not entry.exceptions, entry.exceptions

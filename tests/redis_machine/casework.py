@@ -15,12 +15,15 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, KeyedReplies, stream_id_text
 from raftkv.machine.interface import IN_DATABASE_0, Context, ReadContext
+from raftkv.machine.undo import UndoNeeded
 from raftkv.redis.machine import RedisMachine
+from raftkv.testing.memory_log import MemoryLog
 from tests.redis_machine.newer_servers import as_in_redis_7
 from tests.redis_machine.servers import KINDS, REDIS_7, Server
 from tests.support.redis_server import RespConnection, as_resp2, as_resp3
@@ -91,6 +94,15 @@ def context(
     )
 
 
+def write_without_undo(machine: RedisMachine, entry: Context, commands: list[list[bytes]]) -> list[Any]:
+    """Like `handle_write`, but the writes of a command that needs an undo stay, and its error is the only reply. They
+    show how far it has come."""
+    try:
+        return machine.handle_write(entry, commands)
+    except UndoNeeded as needed:
+        return [Error(needed.undone.error)] * len(commands)
+
+
 class MachineClient:
     """Sends each command to a machine as a batch or a read of its own, as a server would. A server turns an
     unexpected exception in a write into an error reply. This client fails, unless `expects_exceptions` is set."""
@@ -102,6 +114,15 @@ class MachineClient:
         self.index = 0
         self.database = 0
         self.expects_exceptions = False
+
+    @property
+    def machine(self) -> RedisMachine:
+        return self._machine
+
+    @machine.setter
+    def machine(self, machine: RedisMachine) -> None:
+        """An undo returns to the state of this moment, and repeats the later calls of this client."""
+        self._machine, self._log = machine, MemoryLog(machine)
 
     def call(self, *argv: bytes) -> Any:
         databases = {0: self.database} if self.database else {}
@@ -119,8 +140,8 @@ class MachineClient:
 
     def _write(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Any]:
         self.index += 1
-        entry = context(self.index, self.time_ms, databases, self.date_ahead_ms)
-        replies = self.machine.handle_write(entry, commands)
+        new_context = partial(context, self.index, self.time_ms, databases, self.date_ahead_ms)
+        replies, entry = self._log.apply(new_context, commands)
         if entry.exceptions and not self.expects_exceptions:
             name, exception = entry.exceptions[0]
             raise AssertionError(f"{name} has raised {exception!r}") from exception

@@ -8,6 +8,7 @@ from raftkv import DatabaseHandle, Extension
 from raftkv.commands.replies import OK, Error
 from raftkv.machine.interface import DEFERRED, ReadContext
 from raftkv.machine.internal_commands import exec_command
+from raftkv.machine.undo import WRITES_UNDONE
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE, TRANSACTION_TOO_LONG
 from raftkv.testing import Harness
 from tests.redis_machine.casework import START_MS, MachineClient, context
@@ -119,18 +120,18 @@ def test_a_read_only_transaction_is_refused_whole():
 
 
 @pytest.mark.usefixtures("low_limits")
-def test_a_dropped_reply_says_that_the_writes_were_executed():
-    replies = execute(Harness(), f"HSET k {NUMBERS}", *["HGETALL k"] * 1000, "INCR n")
-    assert "writes were executed" in replies[-2].text
-    assert replies[-1] == 1
+def test_too_large_replies_undo_the_writes():
+    harness = Harness()
+    assert "replies are too large" in execute(harness, f"HSET k {NUMBERS}", *["HGETALL k"] * 1000, "INCR n").text
+    assert harness.call("DBSIZE") == 0
 
 
 @pytest.mark.usefixtures("low_limits")
 def test_work_on_the_data_of_a_script_has_a_limit():
     script = b"EVAL for\ti=1,1000\tdo\tredis.call('SADD','k',i)end 0".split(b" ")
-    replies = MachineClient().call(*exec_command([script, *[[b"SUNIONSTORE", b"d", b"k"]] * 400], {}, []))
-    assert not errors_in(replies[:300])
-    assert "Do not repeat" in replies[-1].text
+    copying = [b"SUNIONSTORE", b"d", b"k"]
+    assert not errors_in(MachineClient().call(*exec_command([script, *[copying] * 300], {}, [])))
+    assert "too much work" in MachineClient().call(*exec_command([script, *[copying] * 400], {}, [])).text
 
 
 @pytest.mark.usefixtures("low_limits")
@@ -146,7 +147,7 @@ def test_work_that_chance_hides_from_the_dry_run_has_a_limit():
     for seed in range(12):
         lines = [f"SADD s {NUMBERS}", "SADD coin 0 1", "SPOP coin", f"SMOVE coin k {seed % 2}", "RENAMENX s k"]
         outcomes.append(execute(Harness(seed=seed), *lines, *["COPY k s"] * 1000))
-    assert any(errors_in(each) for each in outcomes if each != TRANSACTION_TOO_LONG)
+    assert any(isinstance(each, Error) and each.text.endswith(WRITES_UNDONE) for each in outcomes)
 
 
 @pytest.mark.parametrize("cost_bound", [lambda argv, _: argv[9], lambda *_: "3"], ids=["raises", "no number"])

@@ -62,7 +62,7 @@ def test_an_estimate_refuses_only_in_older_entries(harness, line):
     argv = transaction(*map(line.format, range(1000)))
     entry = context(1000)
     entry.version = 14
-    assert harness._write([argv], entry) == [TRANSACTION_TOO_LONG]
+    assert harness._machine.handle_write(entry, [argv]) == [TRANSACTION_TOO_LONG]
     assert not errors_in(harness._write([argv])[0])
 
 
@@ -107,7 +107,7 @@ def test_the_size_of_a_key_is_not_certain_after_a_write(harness, shrinking):
     assert not errors_in(execute(harness, *[shrinking] * 100, *["SUNIONSTORE d s"] * 100))
 
 
-def test_a_member_that_does_not_reply_runs_no_read():
+def test_a_member_that_does_not_reply_runs_no_read_of_a_users_extension():
     extension, calls = Extension("x", cost_bound=lambda *_: None), []
 
     @extension.read
@@ -117,11 +117,11 @@ def test_a_member_that_does_not_reply_runs_no_read():
     entry = context(1000)
     entry.wants_replies = False
     argv = transaction("SADD s a", *["SUNIONSTORE d s", "X.LOOK d"] * 9)
-    assert Harness(extensions=[extension])._write([argv], entry) == [[1, *[1, None] * 9]]
+    assert Harness(extensions=[extension])._machine.handle_write(entry, [argv]) == [[1, *[1, None] * 9]]
     assert calls == []
 
 
-def test_the_cost_of_reads_does_not_stop_a_write(harness):
-    replies = execute(harness, *["SUNIONCARD 1 s"] * 170, "INCR n")
-    assert (replies[0], replies[-1]) == (2000, 1)
-    assert "writes were executed" in replies[-2].text
+def test_reads_have_a_limit_of_their_own(harness):
+    assert execute(harness, *["SUNIONCARD 1 s"] * 150, "INCR n")[-2:] == [2000, 1]
+    assert "too much work" in execute(harness, *["SUNIONCARD 1 s"] * 170, "INCR n").text
+    assert harness.call("GET", "n") == b"1"

@@ -167,18 +167,15 @@ def test_earned_steps_buy_little_memory(name: str) -> None:
 
 def test_a_transaction_has_one_allowance() -> None:
     jobs = [script(ADD_JOB, each, JOB) for each in IDS[:500]]
-    *added, ended, refused, length = MachineClient().call(
-        *exec_command([*jobs, endless(), jobs[0], [b"LLEN", b"k"]], {}, [])
-    )
-    assert (added, length) == ([*range(1, 501)], 500)
-    assert steps_in(ended) == BASE
-    assert "not carried out" in refused.text
+    client = MachineClient()
+    assert steps_in(client.call(*exec_command([*jobs, endless(), jobs[0]], {}, []))) == BASE
+    assert client.call(*exec_command([*jobs, [b"LLEN", b"k"]], {}, [])) == [*range(1, 501), 500]
 
 
 def test_the_scripts_of_a_transaction_share_their_memory() -> None:
     writes = [script("for _ = 1, 1000 do end return call('SET', ARGV[1], ('x'):rep(1e5))", each) for each in IDS[:200]]
-    replies = MachineClient().call(*exec_command(writes, {}, []))
-    assert "bytes of strings and tables" in replies[replies.count(OK)].text
+    assert MachineClient().call(*exec_command(writes[:1], {}, [])) == [OK]
+    assert "bytes of strings and tables" in MachineClient().call(*exec_command(writes, {}, [])).text
 
 
 def test_fixed_limits_earn_nothing() -> None:

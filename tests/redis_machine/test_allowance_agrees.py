@@ -10,7 +10,7 @@ from raftkv.redis.engine.values import Packed
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting import allowance
 from tests.redis_machine.backlogs import use_small_base
-from tests.redis_machine.casework import START_MS, context
+from tests.redis_machine.casework import START_MS, context, write_without_undo
 from tests.redis_machine.differential import sequences
 from tests.redis_machine.test_members_agree import SHORT, listening
 from tests.redis_machine.test_scripts_agree import restored
@@ -47,7 +47,7 @@ def balances_of(machine, lines, *, wants_replies):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(allowance.ScriptAllowance, "end_script", noting)
-        machine.handle_write(entry, [exec_command([*commands, [b"EVAL", COUNTING, b"0"]], databases, [])])
+        write_without_undo(machine, entry, [exec_command([*commands, [b"EVAL", COUNTING, b"0"]], databases, [])])
     assert not entry.exceptions
     return balances
 

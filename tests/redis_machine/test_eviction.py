@@ -178,6 +178,7 @@ def test_names_of_deleted_keys_are_freed() -> None:
     client.call(b"SET", name, b"x")
     make_room(client)  # its sample has every 13th key, and not the last one
     client.call(b"FLUSHALL")
+    client.machine = client.machine  # the client forgets its commands
     while client.machine.free_memory():
         pass
     assert sys.getrefcount(name) == before

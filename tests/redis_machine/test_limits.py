@@ -28,7 +28,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import listpack
 from raftkv.redis.registry import SPECS
 from tests.hostile.extremes import MEMBERS, PREPARATION, Extremes
-from tests.redis_machine.casework import MachineClient, context
+from tests.redis_machine.casework import MachineClient, context, write_without_undo
 from tests.redis_machine.rdb import made
 from tests.support.limits import lower_transaction_limits
 
@@ -233,8 +233,9 @@ def test_reads_do_not_use_the_work_limit_of_writes() -> None:
 def test_reads_beside_writes_in_a_transaction_have_its_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     lower_transaction_limits(monkeypatch)
     search = b"GEOSEARCH {k}geo FROMLONLAT 1 1 BYRADIUS 30000 km COUNT 1".split()
-    replies = prepared().call(*exec_command([*[search] * 100, [b"SET", b"a", b"1"]], {}, []))
-    assert replies[-2:] == [limits.REPLY_DROPPED, OK]
+    client = prepared()
+    assert "too much work" in client.call(*exec_command([*[search] * 100, [b"SET", b"a", b"1"]], {}, [])).text
+    assert client.call(b"GET", b"a") is None
 
 
 @pytest.mark.usefixtures("low_limits")
@@ -262,7 +263,7 @@ def test_copies_of_a_hash_in_a_transaction_count_as_work() -> None:
 )
 def test_long_replies_between_writes_count_as_work(write: str, read: str) -> None:
     """Each reply copies the changes since the first one. Once, a transaction with 50,000 such pairs took 100 GB of
-    memory. The writes are executed all the same, because the other members do not know what was refused here."""
+    memory. All members stop at the same read."""
     pairs = [line.encode().split() for number in range(1000) for line in (write % number, read)]
     hashes = set()
     for wants_replies in (True, False):
@@ -270,10 +271,8 @@ def test_long_replies_between_writes_count_as_work(write: str, read: str) -> Non
         machine.handle_write(context(1), [[b"MSET", *[b"%d" % number for number in range(4000)]]])
         entry = context(2)
         entry.wants_replies = wants_replies
-        replies: Any = machine.handle_write(entry, [exec_command(pairs, {}, [])])[0]
-        if wants_replies:
-            assert [isinstance(reply, Error) for reply in replies[1::2]] == [False] * 347 + [True] * 653
-            assert not any(isinstance(reply, Error) for reply in replies[::2])
+        [reply] = write_without_undo(machine, entry, [exec_command(pairs, {}, [])])
+        assert "replies are too large" in reply.text
         hashes.add(machine.state_hash())
     assert len(hashes) == 1
 

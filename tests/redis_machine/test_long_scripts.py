@@ -68,10 +68,8 @@ def test_the_work_of_commands_takes_steps() -> None:
 
 def test_the_scripts_of_a_transaction_share_one_limit() -> None:
     count = [b"EVAL", b"for i = 1, 4000 do end return 1", b"0"]
-    *done, ended, refused, other = limited(10_000).call(*exec_command([*[count] * 4, [b"INCR", b"n"]], {}, []))
-    assert (done, other) == ([1, 1], 1)
-    assert "was ended" in ended.text
-    assert "not carried out" in refused.text
+    assert limited(10_000).call(*exec_command([count] * 2, {}, [])) == [1, 1]
+    assert "was ended" in limited(10_000).call(*exec_command([count] * 3, {}, [])).text
 
 
 @pytest.mark.parametrize("is_entry", [False, True])

@@ -32,7 +32,7 @@ from raftkv.redis.types.list.value import List
 from raftkv.redis.types.stream.groups import ConsumerGroup
 from raftkv.redis.types.stream.node import ID_MAX
 from raftkv.redis.types.stream.value import Stream
-from tests.redis_machine.casework import START_MS, context
+from tests.redis_machine.casework import START_MS, context, write_without_undo
 from tests.redis_machine.differential import LINES, sequences
 from tests.redis_machine.words import KEYS, Argv, key, line
 
@@ -112,7 +112,7 @@ def apply(machine: RedisMachine, entries: list[Entry], first_index: int, *, want
     for index, entry in enumerate(entries, first_index):
         about = context(index, entry.time_ms, entry.databases)
         about.seed, about.wants_replies = entry.seed, wants_replies
-        replies = machine.handle_write(about, entry.commands)
+        replies = write_without_undo(machine, about, entry.commands)
         assert not about.exceptions, (entry, about.exceptions)
         steps = machine.keyspace.budget.units
         assert entry.steps.setdefault(index, steps) == steps, entry  # they decide which commands are deferred

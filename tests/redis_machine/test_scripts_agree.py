@@ -20,7 +20,7 @@ from raftkv.redis.rdb.functions import libraries_payload
 from raftkv.redis.registry import SPECS
 from raftkv.redis.scripting import calls, host
 from raftkv.redis.scripting.runner import translation_steps
-from tests.redis_machine.casework import START_MS, MachineClient, context
+from tests.redis_machine.casework import START_MS, MachineClient, context, write_without_undo
 from tests.support.cluster import Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -193,16 +193,15 @@ def test_two_scripts_of_an_entry_draw_different_numbers() -> None:
 # Limits
 
 
-def test_an_endless_script_is_ended_and_its_writes_stay(client: Client) -> None:
+def test_an_endless_script_is_ended_and_undone(client: Client) -> None:
     client.call(*configure_command({"script_steps_max": 10_000}))
     reply = client.eval("redis.call('set', 'a', 1) while true do pcall(redis.call, 'incr', 'a') end")
     assert reply.text.startswith("ERR the script was ended after 10000 steps (script-steps-max)")
-    count = int(client.call(b"GET", b"a"))
-    assert 100 < count < 10_000
     other = Client(restored(client.machine))
     for each in (client, other):
-        each.call(b"EVALSHA", sha(b"redis.call('set', 'a', 1) while true do pcall(redis.call, 'incr', 'a') end"), b"0")
-        assert int(each.call(b"GET", b"a")) == count
+        name = sha(b"redis.call('set', 'a', 1) while true do pcall(redis.call, 'incr', 'a') end")
+        assert each.call(b"EVALSHA", name, b"0") == reply
+        assert each.call(b"GET", b"a") is None
 
 
 def test_a_script_that_clears_a_long_queue_is_told_how_to_finish(client: Client) -> None:
@@ -213,10 +212,8 @@ def test_a_script_that_clears_a_long_queue_is_told_how_to_finish(client: Client)
     client.call(b"RPUSH", b"jobs", *[b"job"] * 3000)
     client.call(*configure_command({"script_steps_max": 5000}))
     assert "CONFIG SET script-steps-max 0" in client.eval(clear).text
-    left = client.call(b"LLEN", b"jobs")
-    assert 0 < left < 3000
     client.call(*configure_command({"script_steps_max": 50_000}))
-    assert client.eval(clear) == left
+    assert client.eval(clear) == 3000
 
 
 def test_an_ended_script_of_an_old_entry_has_the_old_reply() -> None:
@@ -553,7 +550,7 @@ def test_long_strings_take_the_same_steps_on_all_members(line: str, length: int)
             client.call(*argv)
         newcomer = restored(client.machine)
         for machine in (client.machine, newcomer):
-            [reply] = machine.handle_write(context(client.index + 1), [running])
+            [reply] = write_without_undo(machine, context(client.index + 1), [running])
             assert "after 3000 steps" in str(reply)
         assert client.machine.state_hash() == newcomer.state_hash()
 

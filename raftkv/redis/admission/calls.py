@@ -16,9 +16,6 @@ from raftkv.commands.specs import Spec
 from raftkv.machine.envelope import decode_envelope, name_in_effects, unwrap
 from raftkv.redis.engine.database import Keyspace
 
-UNBOUNDED_COMMANDS_MAX: Final = 8
-"""Like a single command, this many commands of a transaction may do as much work as their data needs."""
-
 FIRST_OPTION: Final = {"set": 3, "delex": 2, "xadd": 2, "xtrim": 2, "xdelex": 2, "xackdel": 2}
 """The commands that an option can make metered -> where their options begin."""
 

@@ -8,10 +8,10 @@ from raftkv.commands.command import Command
 from raftkv.redis.admission import dry_run, version_14
 from raftkv.redis.admission.allowance import WriteAllowance
 from raftkv.redis.admission.bound import Forecast, bound_of_edits, bound_of_extensions
-from raftkv.redis.admission.calls import UNBOUNDED_COMMANDS_MAX, QueuedCall, calls_in, has_more_metered, scripts_in
+from raftkv.redis.admission.calls import QueuedCall, calls_in, has_more_metered, scripts_in
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.limits import ADMITTED_COST_MAX, TRANSACTION_COST_MAX
-from raftkv.redis.engine.versions import COUNTED_WORK_SINCE
+from raftkv.redis.engine.limits import ADMITTED_COST_MAX, TRANSACTION_COST_MAX, UNBOUNDED_COMMANDS_MAX
+from raftkv.redis.engine.versions import COUNTED_WORK_SINCE, UNDO_SINCE
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.scripting.runner import translation_steps
 
@@ -61,7 +61,7 @@ def granted_units(keyspace: Keyspace, commands: list[list[bytes]], databases: Ma
 
 
 def _judged_calls(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[QueuedCall]:
-    """Reads are left out, because only the member that replies executes them."""
+    """Reads are left out, because they are counted as they run (`redis/transaction_reads.py`)."""
     has_reads = keyspace.is_before(COUNTED_WORK_SINCE)
     return [call for call in calls_in(keyspace, commands, databases) if call.writes or has_reads]
 
@@ -87,8 +87,9 @@ def _is_within_bound(keyspace: Keyspace, calls: list[QueuedCall], base: int) -> 
 def _translation_cost(keyspace: Keyspace, commands: list[list[bytes]]) -> int:
     """Return the cost units to translate the scripts and libraries that are new."""
     texts: set[bytes] = set()
+    with_texts = (b"eval",) if keyspace.is_before(UNDO_SINCE) else (b"eval", b"eval_ro")
     for argv in scripts_in(keyspace, commands):
-        if argv[0].lower() == b"eval":
+        if argv[0].lower() in with_texts:
             texts.add(argv[1])
         elif argv[0].lower() in (b"script", b"function") and argv[1].lower() == b"load":
             texts.add(argv[-1])

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import closing
 
 from raftkv.redis.admission.bound import Forecast
-from raftkv.redis.admission.calls import UNBOUNDED_COMMANDS_MAX, QueuedCall, relevant_calls
+from raftkv.redis.admission.calls import QueuedCall, relevant_calls
 from raftkv.redis.admission.view import KeyspaceView
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.engine.limits import Budget
+from raftkv.redis.engine.limits import UNBOUNDED_COMMANDS_MAX, Budget
 
 
 def is_within_bound(keyspace: Keyspace, calls: list[QueuedCall], units_max: int) -> bool:

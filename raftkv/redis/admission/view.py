@@ -7,7 +7,9 @@ fetches it, which is also when a snapshot preserves it.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import copy
 from functools import partial
+from math import inf
 from typing import Any, Final, cast
 
 from raftkv.commands.replies import Reply
@@ -15,9 +17,13 @@ from raftkv.machine.interface import Context
 from raftkv.redis.admission.calls import QueuedCall
 from raftkv.redis.copies.effects import apply_effects
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.overlay import Overlay
+from raftkv.redis.engine.limits import Budget
+from raftkv.redis.engine.notifier import Notifier
+from raftkv.redis.engine.overlay import Layer
 from raftkv.redis.engine.values import Collection, Stored, type_name
 from raftkv.redis.handlers.costs import spending
+from raftkv.redis.sharing import Libraries
+from raftkv.redis.types.dict_collection import DictCollection
 
 COPIED_MEMBERS_MAX: Final = 1024
 
@@ -73,20 +79,47 @@ class KeyspaceView(Keyspace):
 
     def merge_later(self, collection: Collection) -> None:
         """A read may freeze a collection that the view shares with the original."""
-        self._original.merge_later(collection)
+        if not (isinstance(collection, DictCollection) and type(collection.members) is Layer):
+            self._original.merge_later(collection)
 
 
-class _Layer(Overlay[Any]):
-    """An overlay that is never merged.
+class CommitView(KeyspaceView):
+    """A view that executes whole transactions with their scripts, as the commit of a cross-shard transaction does.
+    `libraries`: those of the commit. None: the present ones."""
 
-    fetched: the keys that a write has used. owned: those whose values are not shared with `base`.
-    """
+    __slots__ = ()
+
+    def __init__(self, original: Keyspace, libraries: Libraries | None) -> None:
+        super().__init__(original)
+        assert self.entry is not None
+        assert original.entry is not None
+        self.entry.index = original.entry.index
+        self.is_scripting, self.is_committing = False, True
+        self.budget = self.entry_budget = Budget(inf)
+        self.script_time_us = original.script_time_us
+        self.meter.on_script_progress = original.meter.on_script_progress
+        self.meter.run_read = original.meter.run_read
+        scripts = self.scripts = copy(original.scripts)
+        scripts.evaled, scripts.unconfirmed = dict(scripts.evaled), {}
+        scripts.loaded = cast(dict[bytes, bytes], Layer(scripts.loaded))
+        scripts.libraries, scripts.functions = libraries or (scripts.libraries, scripts.functions)
+        self.stream_setting, self.stream_database = original.stream_setting, original.stream_database
+        if self.stream_setting.text:  # its entries take steps of a script
+            self.notifier = Notifier("", lambda _channel, _message: None)
+            self.notifier.unrecorded = []
+
+    @property
+    def can_undo(self) -> bool:
+        return True
+
+
+class _Layer(Layer[Any]):
+    """fetched: the keys that a write has used. owned: those whose values are not shared with `base`."""
 
     __slots__ = ("fetched", "owned")
 
     def __init__(self, base: Mapping[bytes, Any]) -> None:
-        super().__init__(cast(dict[bytes, Any], base))
-        self.readers = 1
+        super().__init__(base)
         self.fetched: set[bytes] = set()
         self.owned: set[bytes] = set()
 
@@ -118,5 +151,7 @@ class _DatabaseView(Database):
         if is_slow_to_copy(value) and not cast(KeyspaceView, self.keyspace).edits_in_place:
             return
         values.owned.add(key)
-        if value is not None and not isinstance(value, bytes):
+        if isinstance(value, DictCollection) and is_slow_to_copy(value):
+            values[key] = value.layered_copy()
+        elif value is not None and not isinstance(value, bytes):
             values[key] = value.copy()

@@ -15,7 +15,6 @@ from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.interface import Context, only_moves
 from raftkv.machine.internal_commands import KeyNeed
-from raftkv.redis import partial_writes
 from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.copies.effects import GroupEffects, KeyWrite
 from raftkv.redis.copies.needs import as_partial
@@ -133,14 +132,10 @@ class Scratch:
     @property
     def is_spent(self) -> bool:
         """Whether the transaction has to be refused if it has another write. Nothing has been written yet."""
-        return self.units > TRANSACTION_COST_MAX or self._scripts.stopped_script is not None
+        return self.units > TRANSACTION_COST_MAX
 
-    def end_transaction(self, *, has_other_commands: bool) -> None:
+    def end_transaction(self) -> None:
         self._count_scripts()
-        if self._scripts.stopped_script is not None:
-            subject, error, has_written = self._scripts.stopped_script
-            if has_written or has_other_commands:
-                partial_writes.report(self._keyspace, subject, error)
         self._scripts = Budget(script_steps=0)
 
     def _measure(self, command: list[bytes], index: int) -> tuple[Reply, Context]:
@@ -168,18 +163,21 @@ class Scratch:
     ) -> tuple[Reply, dict[int, GroupEffects]]:
         """Return the reply and the effects. `groups`: that of each key.
 
-        Raises Refused if a group's copier is full, or if the command lacks a key that it would reach in its own group.
+        Raises Refused at a limit, if a group's copier is full, or if the command lacks a key that it would reach in its
+        own group.
         """
         db, argv = self._db, unwrap(command)
         effects = {group: GroupEffects() for group in groups.values()}
         before = {key: (db.values.get(key), db.expires.get(key)) for key in groups}
         fetched, self._recorder.events = db.note_changes(dict[bytes, None]()), []
         reply, context = self._measure(command, next(self._indexes))
+        if self._keyspace.missed_keys:
+            raise Refused(undeclared_key(self._keyspace.missed_keys[0]))
+        if self._scripts.stop is not None:
+            raise Refused(self._scripts.stop.refusal)
         self.units += self._keyspace.budget.units
         if not is_automatic(self._keyspace):
             self._count_scripts()
-        if self._keyspace.missed_keys:
-            raise Refused(undeclared_key(self._keyspace.missed_keys[0]))
         if (known := as_partial(argv)) is not None:
             for key, each in () if isinstance(reply, Error) else known.effects(reply):
                 copiers[groups[key]].count(key, each)

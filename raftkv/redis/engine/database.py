@@ -43,9 +43,10 @@ from contextlib import contextmanager
 from random import Random
 from typing import Any, Final, TypeVar, cast
 
+from raftkv.commands.command import WRITE
 from raftkv.commands.keys import slots_of_keys
 from raftkv.commands.refusals import CROSS_SLOT, WRONG_TYPE, Refused, across_groups, needs_whole
-from raftkv.commands.replies import LazyItems, Reply
+from raftkv.commands.replies import LazyItems, Reply, printable
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.machine.meter import Meter
@@ -59,7 +60,16 @@ from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_some, free_values_later, not_shared
-from raftkv.redis.engine.limits import CHANGES_PER_UNIT, ENTRY_COST_MAX, Budget, admitted_budgets, unlimited
+from raftkv.redis.engine.limits import (
+    CHANGES_PER_UNIT,
+    ENTRY_COST_MAX,
+    FIELDS_COPIED_PER_UNIT,
+    HALT_UNITS,
+    Budget,
+    Stop,
+    admitted_budgets,
+    unlimited,
+)
 from raftkv.redis.engine.locks import KeySet, Locks
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.old_contents import OldContents
@@ -80,6 +90,7 @@ from raftkv.redis.engine.versions import (
     OPTIONS_0_3_SINCE,
     REDIS_8_REPLIES_SINCE,
     ROUNDS_SINCE,
+    UNDO_SINCE,
 )
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.observers import KeyObservers
@@ -109,7 +120,8 @@ class Keyspace:
     log_time_ms: running time of the last applied entry. It decides whether a key exists.
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into deadlines and back.
-    is_scripting: whether a script is running that all members run, or would run if it wrote.
+    is_scripting: whether a script is running that all members run, or would run if it wrote. Also true in the writes of
+        extensions, and in the reads of a transaction that all members execute.
     script_steps: the steps of all scripts of this entry or read round. Not all members run those that only read.
     has_field_deadlines: whether a field has ever had a deadline. Until then, entries do not look for expired fields.
     is_merging: whether a database has an overlay that may be merged into its dict.
@@ -136,6 +148,8 @@ class Keyspace:
     entry: the entry that is being executed, or None while reads are answered.
     budget: how much work the commands may still do.
     entry_budget: the same for the whole entry, also while a transaction or a script has a budget of its own.
+    attempts, undone_attempt: the number of this entry's last attempt, and of the one to refuse (`redis/undoing.py`).
+    message_places: (attempt, position in `Context.published`) for each message of a script or an extension.
     script_keys: (number of the database, key) that the running script has used lately (`costs.counting_small`).
     script_pattern: the glob pattern that the running script has matched last, or b"". None: no script is running.
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
@@ -154,8 +168,10 @@ class Keyspace:
         "_capped_thresholds",
         "_frozen",
         "_frozen_max",
+        "_pinned_random",
         "_reading_random",
         "asked_ms",
+        "attempts",
         "bounded_budgets",
         "budget",
         "catalog_copies",
@@ -177,6 +193,7 @@ class Keyspace:
         "live_subscribers",
         "locks",
         "log_time_ms",
+        "message_places",
         "meter",
         "missed_keys",
         "notifier",
@@ -203,6 +220,7 @@ class Keyspace:
         "subscribers",
         "thresholds",
         "tracked",
+        "undone_attempt",
         "use",
         "watches",
         "with_hidden",
@@ -256,6 +274,9 @@ class Keyspace:
         self.script_time_us = 0
         self.script_steps = 0
         self.is_scripting = False
+        self.attempts = self.undone_attempt = 0
+        self.message_places: list[tuple[int, int]] = []
+        self._pinned_random: Random | None = None
         self._reading_random = Random(0)
         self.entry: Context | None = None
         self.budget = self.entry_budget = self.reading_budget = Budget()
@@ -291,6 +312,11 @@ class Keyspace:
         """Whether this entry lets commands run that only move elements, although memory is full."""
         return self.entry is not None and self.entry.has_automatic_limit and not self.is_before(MOVES_AT_LIMIT_SINCE)
 
+    @property
+    def can_undo(self) -> bool:
+        """Whether a command that meets a limit ends with nothing written. In a commit, it is too late for that."""
+        return not self.is_committing and not self.is_before(UNDO_SINCE)
+
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and
         always do what is new."""
@@ -299,9 +325,9 @@ class Keyspace:
     def database_here(self, number: int) -> Database:
         """Return a database that a command names. Raises Refused unless this group has it whole."""
         if number in self.spread:
-            raise Refused(needs_whole(number))
+            raise Refused(needs_whole(number), is_limit=True)
         if number in self.elsewhere:
-            raise Refused(across_groups([self.group, self.elsewhere[number]]))
+            raise Refused(across_groups([self.group, self.elsewhere[number]]), is_limit=True)
         return self.databases[number]
 
     def database_beside(self, db: Database, number: int) -> Database:
@@ -309,7 +335,7 @@ class Keyspace:
         if number == db.number:
             return db
         if db.number in self.spread:
-            raise Refused(needs_whole(db.number))
+            raise Refused(needs_whole(db.number), is_limit=True)
         return self.database_here(number)
 
     def is_locked(self, used: KeySet) -> bool:
@@ -339,7 +365,9 @@ class Keyspace:
                 self.budget.defer_after = ENTRY_COST_MAX
             self.reading_budget = Budget()
             self.script_seed = entry.seed
-            self.script_steps = 0
+            self.script_steps = self.attempts = 0
+            self.undone_attempt = 0 if entry.undone is None else entry.undone.attempt
+            self.message_places = []
         self.entry = entry
         if self._capped_thresholds is not self.configured_thresholds:
             self._choose_thresholds()
@@ -373,10 +401,25 @@ class Keyspace:
         (`group/reads.py`). See also `Context.contain`.
         """
         if isinstance(error, Refused):
+            if error.is_limit and self._runs_everywhere(argv):
+                self.stop_transaction(Stop.of(printable(argv[0].upper()), error.reply))
             return error.reply
         if self.entry is None:
             raise error
         return self.entry.contain(argv, error)
+
+    def _runs_everywhere(self, argv: list[bytes]) -> bool:
+        spec = self.registry.commands.get(argv[0].lower())
+        return self.is_committing if spec is None else spec.kind is WRITE
+
+    def stop_transaction(self, stop: Stop) -> None:
+        """Note that a command which all members execute has met a limit. This concerns only a transaction in an entry,
+        and not while it runs a script, which may catch the error."""
+        budget = self.budget
+        if self.entry is not None and budget.script_steps is not None and budget.stop is None:
+            budget.stop = stop
+            if self.can_undo:
+                budget.units += HALT_UNITS + 1
 
     def track(self, keys: Container[bytes] | None) -> None:
         """Report changes of these keys from now on, whatever database they are in. None: report nothing."""
@@ -417,7 +460,9 @@ class Keyspace:
     def lazy_items(self, collection: C, take: Callable[[C], Iterable[Any]], *, is_read: bool = True) -> LazyItems:
         """Return a lazy reply with one item for each member of `collection` as it is now. `take` gets a frozen copy and
         returns the items. Raises Refused if this is too much work for a read."""
-        if is_read:
+        if is_read and self.is_scripting:  # the changes aside differ between members
+            self.spend_on_reply(len(collection) // FIELDS_COPIED_PER_UNIT)
+        elif is_read:
             self.spend_on_reply(collection.changes_aside() // CHANGES_PER_UNIT)
         frozen_copy = self.frozen_copy(collection)
         return LazyItems(len(frozen_copy), lambda: take(frozen_copy))
@@ -426,10 +471,12 @@ class Keyspace:
         """Count the work for a long reply to a read. Raises Refused.
 
         Only the member that replies does this work, so writes in the same entry do not pay for it. A script pays for
-        each member that it gets.
+        each member that it gets. All members count the reads of a transaction (`redis/transaction_reads.py`).
         """
         if not self.is_scripting:
             self.reply_budget.spend(units)
+        elif self.budget.replies is not None:
+            self.budget.replies.add(units)
 
     @property
     def reply_budget(self) -> Budget:
@@ -460,7 +507,11 @@ class Keyspace:
     def entry_random(self) -> Random:
         """The random generator for commands that change the state. It gives the same numbers on every member."""
         assert self.entry is not None
-        return self.entry.random
+        return self._pinned_random or self.entry.random
+
+    def pin_random(self, seed: int | None) -> None:
+        """Let `entry_random` follow this seed (`redis/pinning.py`). None: that of the entry again."""
+        self._pinned_random = None if seed is None else Random(seed)
 
     def read_random(self) -> Random:
         """Return the random generator for commands that only read. It is kept, because creating a generator takes ten
@@ -851,7 +902,7 @@ class Database:
         """Return all keys as a lazy reply. Return None if this is impossible. The caller must then list the keys."""
         if self.lists_keys_at_once:
             return None
-        if isinstance(self.values, Overlay):
+        if isinstance(self.values, Overlay) and not self.keyspace.is_scripting:
             self.keyspace.spend_on_reply(self.values.changes_aside() // CHANGES_PER_UNIT)
         self.values, names = with_frozen_view(self.values)
         self.keyspace.is_merging = True

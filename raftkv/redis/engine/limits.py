@@ -22,7 +22,7 @@ costs.py has the cost of each command.
 from __future__ import annotations
 
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -39,8 +39,10 @@ limits the estimate of a transaction."""
 ADMITTED_COST_MAX: Final = 5_000_000
 """The most cost units of the writes of one transaction, beyond what `admission/allowance.py` grants."""
 UNFORESEEN_COST_MAX: Final = 16_000_000
-"""The last resort against a transaction that would stall all members for hours although it was admitted. A dry run
-executes no scripts, and has other random numbers."""
+"""The most cost units of a transaction's reads. Also the last resort against writes that would stall all members for
+hours although they were admitted: admission executes no scripts, and has other random numbers."""
+UNBOUNDED_COMMANDS_MAX: Final = 8
+"""Like a single command, this many commands of a transaction may do as much work as their data needs."""
 SCRIPT_COST_MAX: Final = 1_000_000
 """The most cost units of all commands of one script, before LONG_SCRIPTS_SINCE. From then on, they are steps of the
 script (`scripting/limits.py`)."""
@@ -82,6 +84,40 @@ UNFORESEEN_WORK: Final = Error(
     " command was not executed, but others were. Do not repeat the transaction"
 )
 
+NOTHING_WRITTEN: Final = "Nothing was written."
+HALT_UNITS: Final = 1 << 60
+"""A transaction with more cost units than this begins no further command. Only `Keyspace.stop_transaction` adds so
+many. The loop over commands thus needs no other test than that for deferring."""
+
+_AS_REFUSALS: Final = {
+    REPLY_DROPPED: "ERR the reads of the transaction are too much work, or their replies are too large. Read less in"
+    " one transaction",
+    UNFORESEEN_WORK: f"ERR the transaction is too much work: more than {UNFORESEEN_COST_MAX} steps. Split it into"
+    " smaller ones",
+}
+
+
+class Stop(NamedTuple):
+    """A limit has stopped a command (`redis/undoing.py`).
+
+    subject: the command, script or function, for the operator.
+    reply: its error if earlier writes stay.
+    reason: the start of the error if none do. It names the limit and the remedy.
+    """
+
+    subject: str
+    reply: Error
+    reason: str
+
+    @staticmethod
+    def of(subject: str, reply: Error, advice: str = "") -> Stop:
+        reason = _AS_REFUSALS.get(reply, reply.text).removesuffix(".")
+        return Stop(subject, reply, f"{reason}.{advice}")
+
+    @property
+    def refusal(self) -> Error:
+        return Error(f"{self.reason} {NOTHING_WRITTEN}")
+
 
 def edit_cost(string: String, end: int, edits: int = 1) -> int:
     """Return the cost units of edits up to byte number `end` of `string`. A few bytes in a command may take up
@@ -106,7 +142,9 @@ class Budget(msgspec.Struct, gc=False):
     refusal: the reply to a command beyond `units_max`. has_refused: whether one has got it.
     replies: a separate budget for long replies. None: they count here.
     earnings: what the scripts of a long transaction share (`scripting/earnings.py`).
-    stopped_script: the first of them that a limit has stopped, its error, and whether it had written.
+    stop: the first limit that has stopped a command of the transaction.
+    has_written: whether a script or an extension's command has written. Their replies do not tell.
+    reads, read_units, reply_units: the transaction's reads that were work (`redis/transaction_reads.py`).
     """
 
     units_max: float = BATCH_COST_MAX
@@ -118,16 +156,20 @@ class Budget(msgspec.Struct, gc=False):
     has_refused: bool = False
     replies: Budget | None = None
     earnings: Any = None
-    stopped_script: tuple[str, Error, bool] | None = None
+    stop: Stop | None = None
+    has_written: bool = False
+    reads: int = 0
+    read_units: int = 0
+    reply_units: int = 0
 
     def spend(self, units: int, repeated: int = 0) -> None:
         """Count the cost units of a command. Call this before the work is done. `repeated`: how many of these cost
         units are caused only by the arguments. Raises Refused if they are too many."""
         if repeated > REPEATED_COST_MAX and self.refuses_repeated:
-            raise Refused(REPEATED_TOO_OFTEN)
+            raise Refused(REPEATED_TOO_OFTEN, is_limit=True)
         if self.units and self.units + units > self.units_max:
             self.has_refused = True
-            raise Refused(self.refusal)
+            raise Refused(self.refusal, is_limit=self.refusal is not COMMAND_TOO_LATE)
         self.units += max(0, units)  # a negative count must not give work back
 
     def add(self, units: int, repeated: int = 0) -> None:
@@ -135,8 +177,17 @@ class Budget(msgspec.Struct, gc=False):
         one: a single command may do as much work as its data needs. Raises Refused only for too many `repeated` units,
         as `spend` does."""
         if repeated > REPEATED_COST_MAX and self.refuses_repeated:
-            raise Refused(REPEATED_TOO_OFTEN)
+            raise Refused(REPEATED_TOO_OFTEN, is_limit=True)
         self.units += units
+
+    def add_read(self, units: int, reply_units: int) -> None:
+        """Count a read of a transaction that writes. Raises Refused."""
+        self.reads += 1
+        self.read_units += units
+        self.reply_units += reply_units
+        is_too_much = self.read_units > UNFORESEEN_COST_MAX or self.reply_units > TRANSACTION_COST_MAX
+        if is_too_much and self.reads > UNBOUNDED_COMMANDS_MAX:
+            raise Refused(REPLY_DROPPED, is_limit=True)
 
     def members_max(self, payload_bytes: int) -> float:
         """Return how many members a payload for RESTORE may have."""
@@ -144,7 +195,9 @@ class Budget(msgspec.Struct, gc=False):
 
     def include(self, transaction: Budget) -> None:
         """Count the work of a transaction that has ended."""
-        self.units += transaction.units + (transaction.script_steps or 0)
+        self.units += (
+            transaction.units + (transaction.script_steps or 0) + transaction.read_units + transaction.reply_units
+        )
         if transaction.replies is not None:
             self.units += transaction.replies.units
 
@@ -155,7 +208,8 @@ class Budget(msgspec.Struct, gc=False):
 
 def admitted_budgets(*, is_bounded: bool) -> tuple[Budget, Budget]:
     """Return the budgets for the writes and for the reads of a transaction that was admitted."""
-    writes = Budget(inf if is_bounded else UNFORESEEN_COST_MAX, script_steps=0, refusal=UNFORESEEN_WORK)
+    units_max = inf if is_bounded else UNFORESEEN_COST_MAX
+    writes = Budget(units_max, defer_after=HALT_UNITS, script_steps=0, refusal=UNFORESEEN_WORK)
     replies = Budget(TRANSACTION_COST_MAX, refusal=REPLY_DROPPED)
     reads = Budget(UNFORESEEN_COST_MAX, script_steps=0, refusal=REPLY_DROPPED, replies=replies)
     return writes, reads
@@ -163,7 +217,7 @@ def admitted_budgets(*, is_bounded: bool) -> tuple[Budget, Budget]:
 
 def are_unspent(writes: Budget, reads: Budget) -> bool:
     """Whether the budgets of a transaction are still as new."""
-    if writes.units or writes.script_steps or reads.units or reads.script_steps:
+    if writes.units or writes.script_steps or reads.units or reads.script_steps or writes.reads or writes.stop:
         return False
     return reads.replies is None or not reads.replies.units
 

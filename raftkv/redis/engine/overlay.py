@@ -177,6 +177,16 @@ class Overlay(LayeredView[V], MutableMapping[bytes, V]):
         return budget
 
 
+class Layer(Overlay[V]):
+    """An overlay that is never merged. It is a writable copy of `base` for as long as nobody changes that."""
+
+    __slots__ = ()
+
+    def __init__(self, base: Mapping[bytes, V]) -> None:
+        super().__init__(cast(dict[bytes, V], base))
+        self.readers = 1
+
+
 def with_frozen_view(mapping: MutableMapping[bytes, V]) -> tuple[MutableMapping[bytes, V], Any]:
     """Return what takes the place of `mapping` from now on, and its present content for reading."""
     if not isinstance(mapping, HashTable | Overlay):

@@ -98,7 +98,7 @@ def eval_ro(db: Database, argv: list[bytes]) -> Reply:
     keys, arguments = split_keys(argv)
     text, host = argv[1], host_of(db)
     sha = sha_of(text)
-    if not host.has(sha):
+    if not host.has(sha) and not db.keyspace.is_scripting:  # in a transaction, admission has counted it
         _take_translation(db, text)
     return host.runner.run(db, host.translate(sha, text), keys, arguments, is_read=True)
 

@@ -1,6 +1,6 @@
 """How many steps and how much memory a script may use, unless `script-steps-max` sets a hard limit.
 
-Nothing is rolled back, so a script has to finish if its work is proportional to its input and data. An endless one has
+Libraries expect a script to finish, so it has to if its work is proportional to its input and data. An endless one has
 to end, because every member executes it. So a script, or a transaction with all its scripts, has one allowance:
 
 - It begins with STEPS_MAX and ALLOCATED_BYTES_MAX, which are the *base*.

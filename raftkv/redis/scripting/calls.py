@@ -44,6 +44,8 @@ _NAMES_NOT_ALLOWED: Final = (
 _DIFFERENT_ON_EACH_MEMBER: Final = "asking cluster command dirtyget info lastsave lolwut memory readonly readwrite"
 """Commands that Redis allows, and that are refused before REDIS_7_4_LUA_SINCE (`server_commands.py`)."""
 
+PUBLISHING: Final = (b"publish", b"spublish")
+
 DRAWS: Final = frozenset({"srandmember", "hrandfield", "zrandmember", "spop"})
 _DRAW_COST: Final = 12
 """The cost units to draw a random member of a large collection. This is not counted outside of scripts."""
@@ -218,10 +220,12 @@ def _publish(db: Database, argv: list[bytes]) -> Reply:
     """PUBLISH and SPUBLISH: every member sends the message to its own subscribers."""
     to_shard = argv[0].lower() == b"spublish"
     receivers = pubsub.receivers(db, argv[1], to_shard=to_shard)
-    if (collected := db.keyspace.host.runner.messages) is not None:
+    keyspace = db.keyspace
+    if (collected := keyspace.host.runner.messages) is not None:
         collected.append([argv[1], argv[2], int(to_shard)])
-    elif db.keyspace.entry is not None:
-        db.keyspace.entry.publish(argv[1], argv[2], to_shard=to_shard)
+    elif keyspace.entry is not None:
+        keyspace.message_places.append((keyspace.attempts, len(keyspace.entry.published)))
+        keyspace.entry.publish(argv[1], argv[2], to_shard=to_shard)
     return receivers
 
 

@@ -26,6 +26,7 @@ from raftkv.commands.refusals import (
     NOT_AN_INTEGER,
     OUT_OF_MEMORY,
     READ_ONLY_REPLICA,
+    Refused,
     needs_whole,
     undeclared_key,
 )
@@ -35,7 +36,7 @@ from raftkv.compiled import has_compiled
 from raftkv.lua.arguments import to_integer
 from raftkv.lua.engine import Engine
 from raftkv.lua.numbers import to_argument, to_number, to_text
-from raftkv.lua.values import BYTES_PER_STEP, LuaError, OutOfSteps, ReadonlyTable, Runtime, Table, Value
+from raftkv.lua.values import BYTES_PER_STEP, LimitError, LuaError, OutOfSteps, ReadonlyTable, Runtime, Table, Value
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE
 from raftkv.redis.engine.reach import Reach
@@ -44,6 +45,7 @@ from raftkv.redis.scripting.calls import (
     NO_RIGHTS,
     OTHER_SHARD,
     OTHER_SLOT,
+    PUBLISHING,
     READ_ONLY,
     UNKNOWN,
     WRONG_ARITY,
@@ -72,8 +74,9 @@ _WRONG_ARGUMENT: Final = Error("ERR Lua redis lib command arguments must be stri
 _WRONG_REPLY: Final = b"ERR wrong number or type of arguments"
 
 
-PlainCommand = tuple[Handler, int, bool, int, int]
-"""The first parts of a `ScriptCommand`, and its `steps_of`. Compiled functions read a plain tuple much faster."""
+PlainCommand = tuple[Handler, int, bool | None, int, int]
+"""The first parts of a `ScriptCommand`, and its `steps_of`. Compiled functions read a plain tuple much faster.
+`writes` is None for a command that only publishes: read-only scripts may not call it, but it leaves nothing to undo."""
 
 
 class TooMuchWork(OutOfSteps):
@@ -93,7 +96,10 @@ def _commands_of(
         known[name] = each._replace(handler=handler)
     if version < LONG_SCRIPTS_SINCE:
         return {name: (*each[:3], 0, 0) for name, each in known.items()}
-    return {name: (*each[:3], *steps_of(name.lower())) for name, each in known.items()}
+    return {
+        name: (each.handler, each.arity, None if name.lower() in PUBLISHING else each.writes, *steps_of(name.lower()))
+        for name, each in known.items()
+    }
 
 
 class Caller:
@@ -111,6 +117,7 @@ class Caller:
     reach: the keys that the script may use in a spread database. None: the database is whole.
     earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
     has_written: whether a write of the script has succeeded.
+    limit_error: the last reply of a command that has met a limit.
     time_us: the running time that TIME has given the script. None: it has not asked.
     """
 
@@ -128,6 +135,7 @@ class Caller:
         "is_speculative",
         "keys",
         "last_command",
+        "limit_error",
         "reach",
         "refuses_growth",
         "resp3",
@@ -146,6 +154,7 @@ class Caller:
         self.earnings: Earnings | None = None
         self.last_command: list[bytes] | None = None
         self.has_written = False
+        self.limit_error: Error | None = None
         self.time_us: int | None = None
         self.is_at_replica = False
         self.covers_shard = False
@@ -169,9 +178,9 @@ class Caller:
         _, arity, writes, _, _ = found
         if not fits(arity, len(argv)):
             raise _refused(WRONG_ARITY)
-        if writes and self.is_at_replica:
-            raise _refused(READ_ONLY_REPLICA)
-        if writes and self.is_read_only:
+        if writes is not False and self.is_read_only:
+            if self.is_at_replica:
+                raise _refused(READ_ONLY_REPLICA)
             raise SpeculativeWrite if self.is_speculative else _refused(READ_ONLY)
         if self.rights is not None and not self.rights.passes(argv):
             denial = self._denial(argv)
@@ -189,17 +198,17 @@ class Caller:
             return
         if self.covers_shard:
             if not all(map(reach.is_in_group, self.keys.named_keys(argv))):
-                raise _refused(OTHER_SHARD)
+                raise _refused(OTHER_SHARD, LimitError)
             return
         is_older = self.database.keyspace.is_before(CROSS_SLOT_SINCE)
         if self.keys.scope_of(argv) == "database" and (is_older or not reach.has_all_matches(argv)):
-            raise _refused(needs_whole(self.database.number))
+            raise _refused(needs_whole(self.database.number), LimitError)
         for key in self.keys.named_keys(argv):
             if key not in reach:
-                raise _refused(OTHER_SLOT if is_older else undeclared_key(key))
+                raise _refused(OTHER_SLOT if is_older else undeclared_key(key), LimitError)
         if argv[0].lower() in (b"sort", b"sort_ro") and not reach.has_slot and not is_older:
             for pattern in (arg for arg in argv[2:] if b"*" in arg and arg not in reach):
-                raise _refused(undeclared_key(pattern))
+                raise _refused(undeclared_key(pattern), LimitError)
 
     def _check_growth(self, argv: list[bytes]) -> None:
         """Raise LuaError if the command needs memory. After any other write, the script must be able to finish."""
@@ -218,6 +227,8 @@ class Caller:
         reply: Reply = self.database.keyspace.contain(argv, error)
         if reply is COMMAND_TOO_LATE:
             raise TooMuchWork from None
+        if isinstance(error, Refused) and error.is_limit:
+            self.limit_error = error.reply
         return reply
 
     def value_of(self, reply: Reply) -> Value:
@@ -225,7 +236,7 @@ class Caller:
         if reply is OK:
             return Table({b"ok": b"OK"})
         if reply.__class__ is Error:
-            raise _refused(reply)
+            raise _refused(reply, LimitError if reply is self.limit_error else LuaError)
         return lua_value(reply, self.resp3, self.runtime)
 
     def pcall(self, *arguments: Value) -> Value:
@@ -423,10 +434,10 @@ def _as_arg(runtime: Runtime, value: Value) -> bytes:
     raise _refused(_WRONG_ARGUMENT)
 
 
-def _refused(reply: Error) -> LuaError:
+def _refused(reply: Error, kind: type[LuaError] = LuaError) -> LuaError:
     """Return the error for a command that was refused. Its text always begins with a code."""
     text = reply.text
-    return LuaError(error_table(text if " " in text else f"ERR {text}"), 0)
+    return kind(error_table(text if " " in text else f"ERR {text}"), 0)
 
 
 def status_reply(*arguments: Value) -> Table:

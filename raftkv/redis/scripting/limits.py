@@ -133,6 +133,7 @@ class ScriptLimits:
             outer.units += work
         else:
             outer.script_steps += work
+            outer.has_written |= self._caller.has_written
         return work
 
     def _on_long_run(self) -> None:
@@ -186,7 +187,7 @@ def _steps_left(keyspace: Keyspace, steps_max: int, *, is_read: bool) -> int:
     earnings: Earnings | None = budget.earnings
     left = steps_max - (budget.script_steps or 0) if earnings is None else earnings.allowance.steps_left
     if left <= 0:
-        raise Refused(_TRANSACTION_USED_UP)
+        raise Refused(_TRANSACTION_USED_UP, is_limit=True)
     if is_read:  # These scripts may be those of many clients, so a low limit is not divided among them.
         return min(left, max(_READ_STEPS_MIN, max(steps_max, STEPS_MAX) - keyspace.script_steps))
     return left

@@ -5,7 +5,8 @@ While a script runs:
 - time stands still: `Keyspace.log_time_ms` is the time of the entry;
 - every loop, every command and its work take steps. A script that has used up its steps or its memory ends with an
   error (`limits.py`);
-- an error ends the script, and what it has written before stays, as in Redis.
+- an error ends the script, and what it has written before stays, as in Redis. At one of raftkv's own limits, nothing
+  stays (`redis/undoing.py`).
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from raftkv.commands.refusals import OUT_OF_MEMORY, READ_ONLY_REPLICA, Refused
-from raftkv.commands.replies import OK, Error, Reply
+from raftkv.commands.replies import OK, Error, Reply, printable
 from raftkv.lua.engine import Engine, Program
 from raftkv.lua.numbers import to_text
 from raftkv.lua.values import (
     BYTES_PER_STEP,
+    CALL_DEPTH_MAX,
+    LimitError,
     LuaError,
     OutOfSteps,
     Runtime,
@@ -29,17 +32,17 @@ from raftkv.lua.values import (
     type_name,
 )
 from raftkv.machine.inspection import NeedsEntry
-from raftkv.redis import partial_writes
-from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.limits import ENTRY_COST_MAX
+from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.limits import ENTRY_COST_MAX, Stop
 from raftkv.redis.engine.script_store import SCRIPT_BYTES_MAX
 from raftkv.redis.engine.versions import LONG_SCRIPTS_SINCE, NEWEST, REDIS_7_4_LUA_SINCE
 from raftkv.redis.scripting.calls import ScriptCommand
-from raftkv.redis.scripting.conversions import NestedTooDeep, reply_of
+from raftkv.redis.scripting.conversions import REPLY_DEPTH_MAX, NestedTooDeep, reply_of
 from raftkv.redis.scripting.library import Caller
 from raftkv.redis.scripting.limits import ScriptLimits
 from raftkv.redis.scripting.old_limits import OldScriptLimits
 from raftkv.redis.scripting.shebang import needs_memory
+from raftkv.redis.undoing import end_attempt, refuse_undone
 
 _TRANSLATION_STEPS: Final = 15
 """How many steps of work it may take to translate one byte of a new script."""
@@ -49,6 +52,8 @@ _TRANSLATION_STEPS_MAX: Final = 1_000_000
 WRITES_IN_READ_ONLY: Final = Error("ERR Can not execute a script with write flag using *_ro command.")
 
 _NESTED_TOO_DEEP: Final = Error("ERR reached lua stack limit")
+_RETURN_LESS: Final = f" Return a result of at most {REPLY_DEPTH_MAX} levels."
+_NEST_LESS: Final = f" A script can nest at most {CALL_DEPTH_MAX} calls, so use a loop."
 _NOTHING: Final[dict[bytes, Any]] = {}
 _SEED_STEP: Final = 0x9E3779B9
 _NOTED_MIN: Final = 100
@@ -77,6 +82,11 @@ class Script:
     must_write: bool
     older: Callable[[], Program] | None = None
     flags: Container[str] | None = None
+
+    @property
+    def subject(self) -> str:
+        """See `Stop.subject`."""
+        return f"script {printable(self.name)}"
 
 
 class Runner:
@@ -114,6 +124,12 @@ class Runner:
         memory_is_full = entry is not None and entry.memory_is_full
         if memory_is_full and needs_memory(script.flags):
             return OUT_OF_MEMORY
+        is_local = is_read and not keyspace.is_scripting  # all members run the reads of a transaction
+        attempt = 0
+        if not is_local:
+            attempt = keyspace.attempts = keyspace.attempts + 1
+            if attempt == keyspace.undone_attempt:
+                return refuse_undone(keyspace)
         whole = keyspace.budget
         if self.speculated is not None:
             if whole.units >= ENTRY_COST_MAX:  # an entry can defer the rest
@@ -142,12 +158,14 @@ class Runner:
         caller.resp3 = caller.has_written = False
         caller.time_us = None
         try:
-            limits.begin(keyspace, script.name, keys, arguments, is_read)
+            limits.begin(keyspace, script.name, keys, arguments, is_local)
         except Refused as refused:
-            return self._failed(keyspace, script, refused.reply)
+            if is_local:
+                return refused.reply
+            return end_attempt(keyspace, attempt, Stop.of(script.subject, refused.reply), has_written=False)
         caller.database = db
         try:
-            if is_read:
+            if is_local:
                 keyspace.is_scripting = is_speculative  # commands reply as they would in an entry
                 runtime.random = keyspace.read_random().getrandbits(64)
             else:
@@ -161,14 +179,17 @@ class Runner:
             if limits.allowance is not None:
                 limits.allowance.begin_result()
             return reply_of(result, caller.resp3, runtime)
+        except LimitError as raised:
+            is_of_command = isinstance(raised.value, Table)  # its text has the remedy
+            stop = Stop.of(script.subject, failure(raised, script), "" if is_of_command else _NEST_LESS)
         except LuaError as raised:
-            error = failure(raised, script)
+            return failure(raised, script)
         except NestedTooDeep:
-            error = _NESTED_TOO_DEEP
+            stop = Stop.of(script.subject, _NESTED_TOO_DEEP, _RETURN_LESS)
         except OutOfSteps as cause:
             if is_speculative:
                 raise NeedsEntry(script.name.lower()) from None
-            error = _aborted(script, *limits.abort(keyspace, cause))
+            stop = _aborted(script, *limits.abort(keyspace, cause))
         finally:
             keyspace.is_scripting = False
             if keyspace.script_keys:
@@ -177,12 +198,9 @@ class Runner:
             work = limits.end(keyspace)
             if work >= _NOTED_MIN or self.work.get(script.name) != 0:
                 self._note_work(script.name.lower(), work)
-        return self._failed(keyspace, script, error)
-
-    def _failed(self, keyspace: Keyspace, script: Script, error: Error) -> Error:
-        if not self.caller.is_read_only:
-            partial_writes.check_script(keyspace, script.name, error, has_written=self.caller.has_written)
-        return error
+        if is_local:
+            return stop.refusal if keyspace.can_undo else stop.reply
+        return end_attempt(keyspace, attempt, stop, has_written=caller.has_written)
 
     def _note_work(self, name: bytes, work: int) -> None:
         """Remember how much work a script was. A shorter run changes this little, because the next one may be long
@@ -193,9 +211,9 @@ class Runner:
             del self.work[next(iter(self.work))]
 
 
-def _aborted(script: Script, reason: str, advice: str) -> Error:
-    kept = "What it had written is kept."
-    return Error(f"ERR the script was ended {reason}. {kept}{advice} Script: {script.name.decode()}")
+def _aborted(script: Script, reason: str, advice: str) -> Stop:
+    start, end = f"ERR the script was ended {reason}.", f"{advice} Script: {script.name.decode()}"
+    return Stop(script.subject, Error(f"{start} What it had written is kept.{end}"), f"{start}{end}.")
 
 
 def translation_steps(text: bytes) -> int:
@@ -206,11 +224,11 @@ def translation_steps(text: bytes) -> int:
 def translated(engine: Engine, code: bytes, source: bytes, message: str) -> Program:
     """Translate a script. Raises Refused with `message` if it has a syntax error."""
     if len(code) > SCRIPT_BYTES_MAX:
-        raise Refused(Error(f"{message}it has more than {SCRIPT_BYTES_MAX} bytes"))
+        raise Refused(Error(f"{message}it has more than {SCRIPT_BYTES_MAX} bytes"), is_limit=True)
     try:
         return engine.load(code, source)
     except LuaError as error:
-        raise Refused(Error(message + shown(error.value))) from error
+        raise Refused(Error(message + shown(error.value)), is_limit=isinstance(error, LimitError)) from error
 
 
 def failure(error: LuaError, script: Script) -> Error:

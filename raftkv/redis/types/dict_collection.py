@@ -21,7 +21,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 from raftkv.redis.engine import tables
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
-from raftkv.redis.engine.overlay import Overlay, with_frozen_view
+from raftkv.redis.engine.overlay import Layer, Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.tables import HashTable, copy_of, free_mapping_later, grown
 from raftkv.redis.engine.values import LISTED_MAX, Splittable
@@ -60,6 +60,12 @@ class DictCollection(Splittable, Generic[V]):
     def copy(self) -> Self:
         return type(self)(copy_of(self.members), is_compact=self.is_compact)
 
+    def layered_copy(self) -> Self:
+        """Like `copy`, but it shares the members. So the original must not change while the copy is in use."""
+        copied = type(self)(is_compact=self.is_compact)
+        copied.members = Layer(self.members)
+        return copied
+
     def add_chunk(self, chunk: Self) -> None:
         for name, value in chunk.members.items():
             self.put(name, value)
@@ -74,7 +80,7 @@ class DictCollection(Splittable, Generic[V]):
             self._index.add(name)
         members = self.members
         members[name] = value
-        if len(members) > tables.DICT_KEYS_MAX and type(members) is not HashTable:
+        if len(members) > tables.DICT_KEYS_MAX and type(members) is not HashTable and type(members) is not Layer:
             self.replace_members(members)
 
     def discard(self, name: bytes) -> bool:

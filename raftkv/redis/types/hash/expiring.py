@@ -166,6 +166,10 @@ class ExpiringHash(Hash, WithTimes):
     def copy(self) -> Self:
         return type(self)(copy_of(self.members), copy_of(self.deadlines), is_compact=self.is_compact)
 
+    def layered_copy(self) -> Self:
+        """The order of the deadlines would have to be built anyway."""
+        return self.copy()
+
     def changes_aside(self) -> int:
         return super().changes_aside() + (self.deadlines.changes_aside() if isinstance(self.deadlines, Overlay) else 0)
 

@@ -216,6 +216,11 @@ class SortedSet(DictCollection[float]):
         copied._order = self._copy_of_order()
         return copied
 
+    def layered_copy(self) -> Self:
+        copied = super().layered_copy()
+        copied._order = self._copy_of_order()
+        return copied
+
     def frozen_copy(self) -> Self:
         frozen_copy = super().frozen_copy()
         if not frozen_copy._order:  # otherwise `copy` has already copied it

@@ -1,0 +1,36 @@
+"""Executes a transaction with the time and the random numbers of its dry run (`sharding/transactions/dry_run.py`).
+
+Its keys are locked in between, so no client can tell that the time has gone back for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from raftkv.machine.internal_commands import Pin
+from raftkv.redis.engine.database import Keyspace
+
+
+def next_pin(keyspace: Keyspace, seed: int) -> Pin:
+    return Pin(keyspace.log_time_ms, keyspace.date_ahead_ms, keyspace.script_time_us, seed)
+
+
+@contextmanager
+def pinned(keyspace: Keyspace, pin: Pin) -> Iterator[None]:
+    present = next_pin(keyspace, keyspace.script_seed)
+    _use(keyspace, pin)
+    keyspace.pin_random(pin.seed)
+    try:
+        yield
+    finally:
+        script_time_us = max(present.script_time_us, keyspace.script_time_us)
+        _use(keyspace, present)
+        keyspace.script_time_us = script_time_us
+        keyspace.pin_random(None)
+
+
+def _use(keyspace: Keyspace, pin: Pin) -> None:
+    keyspace.log_time_ms = keyspace.clock_ms = pin.time_ms
+    keyspace.date_ahead_ms = pin.date_ahead_ms
+    keyspace.script_time_us, keyspace.script_seed = pin.script_time_us, pin.seed
