@@ -36,8 +36,8 @@ def stops_of(routes: Sequence[CommandRoute]) -> list[int]:
 
 @cache
 def _joinable(keys: CommandKeys) -> frozenset[bytes]:
-    """Return the commands that do the same in a transaction. Scripts would share one limit there, and could be ended
-    halfway."""
+    """Return the commands that do the same in a transaction. Scripts would share one limit there, and their commit
+    could not be undone."""
     return frozenset(
         name
         for name, spec in keys.commands.items()

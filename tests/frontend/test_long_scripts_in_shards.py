@@ -47,21 +47,11 @@ def test_a_cross_shard_transaction_of_many_scripts_finishes(cluster, target):
     assert execute(client, [b"INCR", b"b"], *[[b"EVAL", MOVE_ONE, b"2", b"a", target]] * 100) == [1] * 101
 
 
-def partial_writes(cluster):
-    return sum(replica.meter.partial_writes for replica in cluster.replicas.values())
-
-
 @PLACES
-def test_an_abort_is_reported(cluster, target):
-    count, error = execute(cluster.connect(at=1), [b"INCR", b"b"], [b"EVAL", ENDLESS, b"2", b"a", target])
-    assert says(error, f"after {BASE} steps")
-    assert count == partial_writes(cluster) == 1
-
-
-def test_a_refused_transaction_on_copies_is_no_partial_write(cluster):
+def test_an_endless_script_is_refused_without_an_undo(cluster, target):
     client = cluster.connect(at=1)
-    assert says(execute(client, *[[b"EVAL", ENDLESS, b"2", b"a", b"b"]] * 2), "too much work")
-    assert client.ask("DBSIZE") == partial_writes(cluster) == 0
+    assert says(execute(client, [b"INCR", b"b"], [b"EVAL", ENDLESS, b"2", b"a", target]), f"after {BASE} steps")
+    assert client.ask("DBSIZE") == sum(replica.meter.partial_writes for replica in cluster.replicas.values()) == 0
 
 
 def call_together(cluster, script, line, clients):

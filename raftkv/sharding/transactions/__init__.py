@@ -20,6 +20,7 @@ In each group:
 
     apply.py       executes the entries
     voting.py      which transactions of a round this group refuses
+    dry_run.py     finds those that would meet a limit
     locking.py     commands wait at the leader for locked keys
     resolver.py    the leader finishes a round if the sequencer does not
 

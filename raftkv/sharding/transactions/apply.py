@@ -5,7 +5,9 @@ The leader sees to it that no other entry uses keys while they are locked (`lock
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import chain
+from math import inf
 
 import msgspec
 from msgspec.structs import replace
@@ -15,12 +17,14 @@ from raftkv.commands.replies import OK, Reply
 from raftkv.machine.interface import DEFERRED, Context
 from raftkv.redis import transactions
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.limits import ENTRY_COST_MAX
 from raftkv.redis.engine.locks import EVERYTHING, Locks
-from raftkv.redis.engine.versions import WHOLE_TRANSACTIONS_SINCE
+from raftkv.redis.engine.versions import UNDO_SINCE, WHOLE_TRANSACTIONS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.sharing import Libraries, libraries_of
 from raftkv.sharding.state import BatchResults, ShardState, keyspace_of
 from raftkv.sharding.transactions import voting
+from raftkv.sharding.transactions.dry_run import dry_run
 from raftkv.sharding.transactions.entries import (
     NOT_PREPARED,
     Abort,
@@ -51,7 +55,7 @@ def execute(state: ShardState, machine: RedisMachine, context: Context, change: 
         return _use_commit_records(table, change)
     if isinstance(change, StoreEffects):
         reply = _store_effects(table, change)
-        return _vote_on_effects(machine, context, table.prepared[change.id]) if reply is OK else reply
+        return _vote_on_effects(table, machine, context, change) if reply is OK else reply
     if isinstance(change, DecideRound):
         return int(_decide(state, machine, context, change))
     machine.handle_write(context, [])  # this tells the time, so keys may expire
@@ -118,6 +122,11 @@ def _prepare(state: ShardState, machine: RedisMachine, change: PrepareRound) -> 
     if keyspace.is_locked(change.used):
         return LOCKED
     refusals = voting.vote(state.groups, keyspace, change)
+    has_dry_run = not change.copy_bytes_max and not all(each.is_plain for each in change.work.sub_batches)
+    if has_dry_run and not keyspace.is_before(UNDO_SINCE):
+        result = dry_run(keyspace, change.database, [*change.work.branches(refusals)], None, units_max=ENTRY_COST_MAX)
+        refusals |= result.refusals
+        change = _with_commands(change, result.pinned)
     accepted = voting.without(change, refusals, keyspace) if refusals else change
     sub_batches = accepted.work.sub_batches
     if sub_batches:
@@ -132,22 +141,35 @@ def _store_effects(table: TransactionTable, change: StoreEffects) -> Reply:
     prepared = table.prepared.get(change.id)
     if prepared is None or not isinstance(prepare := prepared.prepare, PrepareRound):
         return NOT_PREPARED
-    sub_batches = []
-    for each in prepare.work.sub_batches:
-        branches = [replace(own, commands=[change.commands.get(own.id, own.commands[0])]) for own in each.branches()]
-        sub_batches.append(replace(each, packed=msgspec.msgpack.encode(branches)))
-    work = replace(prepare.work, sub_batches=sub_batches)
-    table.prepared[change.id] = replace(prepared, prepare=replace(prepare, work=work))
+    table.prepared[change.id] = replace(prepared, prepare=_with_commands(prepare, change.commands))
     return OK
 
 
-def _vote_on_effects(machine: RedisMachine, context: Context, prepared: Prepared) -> Reply:
+def _with_commands(prepare: PrepareRound, commands: Mapping[int, list[bytes]]) -> PrepareRound:
+    """`commands`: transaction -> the only command of its branch."""
+    if not commands:
+        return prepare
+    sub_batches = []
+    for each in prepare.work.sub_batches:
+        branches = [replace(own, commands=[commands[own.id]]) if own.id in commands else own for own in each.branches()]
+        sub_batches.append(replace(each, packed=msgspec.msgpack.encode(branches)))
+    return replace(prepare, work=replace(prepare.work, sub_batches=sub_batches))
+
+
+def _vote_on_effects(table: TransactionTable, machine: RedisMachine, context: Context, change: StoreEffects) -> Reply:
     """The commands after an effect may work on what it has written, which the first vote could not know."""
+    prepared = table.prepared[change.id]
     prepare = prepared.prepare
     if (context.base_version or context.version) < WHOLE_TRANSACTIONS_SINCE or not isinstance(prepare, PrepareRound):
         return OK
     machine.handle_write(context, [])  # this tells the time and the version
     refusals = voting.vote_on_effects(machine.keyspace, prepare)
+    if not refusals and not machine.keyspace.is_before(UNDO_SINCE):
+        executed = [each for each in prepare.work.branches() if each.id in change.commands]
+        # None may wait for another round, because the sequencer would leave out all of them.
+        result = dry_run(machine.keyspace, prepare.database, executed, table.libraries.get(change.id), units_max=inf)
+        refusals = result.refusals
+        table.prepared[change.id] = replace(prepared, prepare=_with_commands(prepare, result.pinned))
     return [msgspec.msgpack.encode(refusals)] if refusals else OK
 
 

@@ -112,7 +112,7 @@ class Executor:
                 except Refused as refused:  # the copies have a part of its writes, so no other can follow
                     result.refusals[id_] = AGAIN if result.commands else refused.reply.text
                     break
-                scratch.end_transaction(has_other_commands=any(len(own) > 1 for own in commands.values()))
+                scratch.end_transaction()
                 del result.refusals[id_]
                 for group, own in commands.items():
                     branch = decode_envelope(transaction[group])

@@ -28,6 +28,11 @@ def waited_too_long_ms(group: ReplicaContext, tick: Tick) -> int:
     return tick.timed_out_ms + group.settings.request_timeout_ms // 4
 
 
+def dry_run_ms_max(group: ReplicaContext) -> int:
+    """How long a round waits for a group that has to run commands before it votes (`dry_run.py`)."""
+    return group.settings.stall_ms_max
+
+
 def round_bytes_max(group: ReplicaContext) -> int:
     """The size of a batch or a round, unless it has only one transaction."""
     return min(group.settings.entry_bytes_max, group.settings.message_bytes_max // 2)

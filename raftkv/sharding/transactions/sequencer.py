@@ -8,6 +8,7 @@ It ends early if it has no transaction left, if its decision fails, or if this m
 
 A group that does not vote in time is *silent*: the round goes on without the transactions that need this group, and so
 do later rounds until it has answered. Their members send them again. So other transactions see one short pause.
+A group that has a dry run gets as much time as a long command. Otherwise its transaction could never commit.
 
 The sequencer keeps nothing that matters. If it fails, the leaders finish its rounds (`resolver.py`).
 """
@@ -37,6 +38,7 @@ from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_in, groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, StepResponder, run_plan, step_of, system_request
 from raftkv.sharding.state import keyspace_of, shard_state
+from raftkv.sharding.transactions.dry_run import dependents_of, has_dry_run
 from raftkv.sharding.transactions.entries import (
     AGAIN,
     NOT_PREPARED,
@@ -46,13 +48,20 @@ from raftkv.sharding.transactions.entries import (
     GroupWork,
     PrepareRound,
     Refusals,
+    Resolve,
     StoreEffects,
     SubmitBatch,
     Verdict,
     VoteCopies,
     decode_refusals,
 )
-from raftkv.sharding.transactions.limits import round_bytes_max, together_ms_max, vote_ms_max, waited_too_long_ms
+from raftkv.sharding.transactions.limits import (
+    dry_run_ms_max,
+    round_bytes_max,
+    together_ms_max,
+    vote_ms_max,
+    waited_too_long_ms,
+)
 from raftkv.wire.resp_values import error_in, value_of
 
 _UNITS_PER_MS: Final = 100
@@ -79,6 +88,7 @@ _NEXT_PHASES: Final = {
 class _Round(msgspec.Struct, eq=False, kw_only=True):
     """batches: the batches whose members wait for this round. work: their branches, by group.
     awaited: the groups whose votes are missing. prepared: the groups that have voted in time, and have locks.
+    votes: group -> the transactions that it has refused. dry_runs: group -> whether it has one, if that was asked.
     due_ms: while STORING, when the round stops waiting for its groups. While COMMITTING, when the next round stops
         waiting for this one. Conflicting keys would wait anyway, and meanwhile more batches arrive.
 
@@ -99,6 +109,8 @@ class _Round(msgspec.Struct, eq=False, kw_only=True):
     refusals: Refusals = {}
     awaited: set[int] = set()
     prepared: list[int] = []
+    votes: dict[int, Refusals] = {}
+    dry_runs: dict[int, bool] = {}
     due_ms: int = 0
     has_copies: bool
     copies: list[KeyCopy] = []
@@ -140,12 +152,20 @@ class Sequencer(Part):
         """The decided rounds that all their groups have committed."""
 
     def take_batches(self, requests: list[Request]) -> None:
-        """Take the batches out of the requests for the next entry."""
+        """Take the batches out of the requests for the next entry. A `Resolve` that would end a round during its dry
+        run has to be sent again."""
         for request in [each for each in requests if each.system and len(each.commands) == 1]:
             if (batch := change_in(request.commands[0], SubmitBatch)) is not None:
                 requests.remove(request)
                 self._waiting[request] = batch
                 self.wake()
+            elif self._would_end_dry_run(request):
+                requests.remove(request)
+                _send_back([request])
+
+    def _would_end_dry_run(self, request: Request) -> bool:
+        resolve = None if self._round is None else change_in(request.commands[0], Resolve)
+        return resolve is not None and self._round is not None and resolve.id == self._round.id and self._has_dry_run
 
     def poll(self) -> bool:
         if self.group.may_propose:
@@ -161,6 +181,20 @@ class Sequencer(Part):
         if self._round is not None and self._round.phase in (_Phase.VOTING, _Phase.STORING):
             return self._round
         return None
+
+    @property
+    def _has_dry_run(self) -> bool:
+        """Whether the open round may be slow because of one."""
+        round_ = self._open_round
+        return round_ is not None and any(self._is_in_dry_run(round_, number) for number in round_.work)
+
+    def _is_in_dry_run(self, round_: _Round, number: int) -> bool:
+        """Whether a dry run may be the reason why a group has not answered. With copies, it follows the effects."""
+        if round_.has_copies and round_.phase is _Phase.VOTING:
+            return False
+        if number not in round_.dry_runs:
+            round_.dry_runs[number] = has_dry_run(keyspace_of(self._state), round_.work[number])
+        return round_.dry_runs[number] and self.group.node.now_ms - round_.began_ms < dry_run_ms_max(self.group)
 
     @property
     def has_round(self) -> bool:
@@ -261,7 +295,7 @@ class Sequencer(Part):
                 round_.refuse(copied.refusals)
                 if copied.memory_is_full:
                     round_.full_groups[number] = copied.admits_moves
-            refusals = decode_refusals(vote)
+            refusals = round_.votes[number] = decode_refusals(vote)
             round_.refuse(refusals)
             if _has_accepted(round_.work[number], refusals):
                 round_.prepared.append(number)
@@ -274,7 +308,10 @@ class Sequencer(Part):
     def _has_waited_enough(self, round_: _Round) -> bool:
         waited_ms = self.group.node.now_ms - round_.began_ms
         return not any(
-            self._routes.has_leader(number) and waited_ms < vote_ms_max(self.group, self._vote_ms.get(number, 0))
+            self._routes.has_leader(number)
+            and (
+                waited_ms < vote_ms_max(self.group, self._vote_ms.get(number, 0)) or self._is_in_dry_run(round_, number)
+            )
             for number in round_.awaited
         )
 
@@ -317,7 +354,10 @@ class Sequencer(Part):
     def _awaits_storing(self, round_: _Round) -> bool:
         if not round_.unstored or round_.has_store_failed:
             return False
-        return all(map(self._routes.has_leader, round_.unstored)) and self.group.node.now_ms < round_.due_ms
+        has_time = self.group.node.now_ms < round_.due_ms or any(
+            self._is_in_dry_run(round_, number) for number in round_.unstored
+        )
+        return has_time and all(map(self._routes.has_leader, round_.unstored))
 
     # ---- deciding
 
@@ -327,6 +367,8 @@ class Sequencer(Part):
         _send_back(self._take(lambda _, batch: batch.users_index < users_index))
         if round_.executed and (round_.unstored or not round_.executed.isdisjoint(round_.refusals)):
             round_.refuse(dict.fromkeys(round_.executed, AGAIN))  # each may depend on the one that is missing
+        if round_.refusals and not round_.has_copies:
+            self._postpone_dependents(round_)
         verdicts = {
             request: Verdict(round_.id, _refusals_in(batch.work.values(), round_.refusals))
             for request, batch in round_.batches.items()
@@ -338,6 +380,19 @@ class Sequencer(Part):
             self._abort(round_, round_.prepared)
             return
         self._propose_decision(round_, verdicts)
+
+    def _postpone_dependents(self, round_: _Round) -> None:
+        """A dry run has assumed that all earlier transactions commit for which its group has voted."""
+        keyspace = keyspace_of(self._state)
+        numbers = [each for each in round_.prepared if not all(own.is_plain for own in round_.work[each].sub_batches)]
+        while dependents := [
+            id_
+            for number in numbers
+            for id_ in dependents_of(
+                keyspace, round_.database, round_.work[number].branches(round_.votes[number]), round_.refusals
+            )
+        ]:
+            round_.refuse(dict.fromkeys(dependents, AGAIN))
 
     def _propose_decision(self, round_: _Round, verdicts: dict[Request, Verdict]) -> None:
         """Each verdict takes the place of its batch in the log."""
@@ -357,6 +412,8 @@ class Sequencer(Part):
             replace(request, commands=[groups_command(verdict)], size_bytes=0, cost=0)
             for request, verdict in verdicts.items()
         ]
+        for request in named if any(round_.dry_runs.values()) else ():
+            request.since_ms = own.since_ms  # the dry run may have taken all of its time
         self._proposer.propose_requests([own, *named])
 
     def _on_decided(self, round_: _Round, decision: DecideRound, replies: list[Reply]) -> None:
@@ -417,7 +474,13 @@ class Sequencer(Part):
 
     def on_tick(self, tick: Tick) -> None:
         since_ms = waited_too_long_ms(self.group, tick)
-        _send_back(self._take(lambda request, _: request.since_ms < since_ms))
+        round_ = self._open_round
+
+        def is_late(request: Request, _batch: SubmitBatch) -> bool:
+            is_in_round = round_ is not None and request in round_.batches
+            return request.since_ms < since_ms and not (is_in_round and self._has_dry_run)
+
+        _send_back(self._take(is_late))
 
 
 def _send_back(requests: list[Request]) -> None:

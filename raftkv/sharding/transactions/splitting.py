@@ -17,6 +17,7 @@ from raftkv.group.request import INTERNAL, NOBODY, Request, names_of
 from raftkv.machine.envelope import decode_envelope, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import WatchStamp, exec_command
+from raftkv.redis.types.module.value import MODULE
 from raftkv.redis.used_keys import CommandKeys
 from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
@@ -93,9 +94,15 @@ class SplitRequest:
             self._branches.add_all(contents.commands, contents.watched)
         self.of_group = self._branches.of_group
         self.has_copies = self._branches.has_copies
-        self._sends_exec = self._is_exec or self.has_copies or (one_by_one is None and b"xread" in self.names)
+        self._sends_exec = self._is_exec or self.has_copies or (one_by_one is None and self._needs_exec(contents))
         self._commands = contents.commands
         self._splitting_ns = self._meter.taken_ns(began_ns)
+
+    def _needs_exec(self, contents: _Contents) -> bool:
+        """Whether a command that is split needs a transaction around its pieces. In the write of an extension, each
+        piece can meet a limit."""
+        spec = self.placement.keys.spec_of(unwrap(contents.commands[0]))
+        return spec is not None and (spec.name == "xread" or (spec.kind is WRITE and MODULE in spec.flags))
 
     @property
     def is_pipeline(self) -> bool:

@@ -1,0 +1,242 @@
+"""What meets one of raftkv's limits has written nothing, on all members. {b} is in shard 1, and {a} in shard 2."""
+
+from functools import partial
+from random import Random
+
+import pytest
+
+from raftkv.commands.replies import OK
+from raftkv.machine.undo import WRITES_UNDONE
+from raftkv.redis import undoing
+from raftkv.redis.engine.limits import NOTHING_WRITTEN
+from raftkv.sharding.transactions.sequencer import Sequencer
+from tests.redis_machine.casework import words
+from tests.support.limit_cases import BLOBS, DATA, OF_LUA, OF_SCRIPTS, OF_TRANSACTIONS, STEPS_MAX, lower_limits, script
+from tests.support.moving import SPREAD, Moving
+from tests.support.replies import says
+
+pytestmark = pytest.mark.long
+
+COUNT, ELSEWHERE = words("INCR {a}count"), words("INCR {b}count")
+UNDECLARED = script("redis.call('INCR', KEYS[1]) redis.call('GET', 'other')")
+
+
+@pytest.fixture
+def make(make_cluster, monkeypatch):
+    def make(shards, **flags):
+        lower_limits(monkeypatch)
+        monkeypatch.setattr(undoing, "_report", lambda _keyspace, stop: pytest.fail(f"writes were kept: {stop}"))
+        cluster = make_cluster(voters=3, extension=BLOBS, **flags)
+        client = cluster.connect(at=2)
+        if shards > 1:
+            cluster.add_group(2, [4, 5])
+        cluster.advance(2000)
+        assert client.ask(f"CONFIG SET script-steps-max {STEPS_MAX}") == OK
+        client.post(*DATA)
+        assert not any(says(client.wait()) for _ in DATA)
+        return cluster, client
+
+    return make
+
+
+@pytest.fixture
+def sharded(make):
+    cluster, client = make(2)
+    assert client.ask(SPREAD) == OK
+    return cluster, client
+
+
+def call_all(client, commands):
+    client.post(*commands)
+    return [client.wait() for _ in commands]
+
+
+def transaction(*commands):
+    return [[b"MULTI"], *commands, [b"EXEC"]]
+
+
+def execute(client, *commands):
+    return call_all(client, transaction(*commands))[-1]
+
+
+def check_members(cluster, client, new_keys=0):
+    assert call_all(client, [[b"DBSIZE"]]) == [len(DATA) + new_keys]
+    cluster.advance(500)
+    for shard in ((1, 2, 3), (4, 5)):
+        replicas = [cluster.replicas[each] for each in shard if each in cluster.replicas]
+        assert len({(each.machine.state_hash(), sum(each.system_machine.digests())) for each in replicas}) <= 1
+
+
+def try_each_limit(call_all, *, is_sharded):
+    """Each case has keys of its own choice, because the leader refuses the retries of an undone command."""
+    for name, ([argv], text) in OF_SCRIPTS.items():
+        assert says(call_all([[argv[0], argv[1] + f" --{name}".encode(), *argv[2:]]])[0], text, WRITES_UNDONE), name
+    for name, (commands, text) in OF_TRANSACTIONS.items():
+        own = [b"INCR", b"{a}" + name.encode()]
+        assert says(call_all(transaction(own, *commands, COUNT))[-1], "EXECABORT", text, WRITES_UNDONE), name
+        if is_sharded:
+            own[1] += b" across"
+            assert says(call_all(transaction(ELSEWHERE, own, *commands))[-1], "EXECABORT", text), name
+
+
+def test_one_shard(make):
+    cluster, client = make(1)
+    try_each_limit(lambda commands: call_all(cluster.connect(at=2), commands), is_sharded=False)
+    check_members(cluster, client)
+
+
+def test_two_shards(sharded):
+    cluster, client = sharded
+    try_each_limit(lambda commands: call_all(cluster.connect(at=2), commands), is_sharded=True)
+    assert says(client.call(*UNDECLARED), "undeclared key 'other'", WRITES_UNDONE)
+    assert says(execute(client, ELSEWHERE, UNDECLARED), "undeclared key 'other'", NOTHING_WRITTEN)
+    check_members(cluster, client)
+
+
+def test_during_moves(make):
+    cluster, client = make(2)
+    client.ask("MSET " + " ".join(f"key{number} 1" for number in range(100)))
+    moving = Moving(cluster, seed=1)
+
+    def call_while_moving(commands):
+        for _ in range(30):
+            moving.step()
+        return moving.call_all(cluster.connect(at=2), commands)
+
+    for _ in range(1000):
+        moving.step()
+    try_each_limit(call_while_moving, is_sharded=True)
+    assert moving.moves >= 2
+    cluster.advance(5000)
+    check_members(cluster, client, new_keys=100)
+
+
+def test_a_session_keeps_the_error(make):
+    cluster, client = make(1)
+    session = client.ask("RAFT.SESSION OPEN")
+    once = [b"RAFT.ONCE", b"%d" % session, b"1", *OF_SCRIPTS["steps"].commands[0]]
+    error = client.call(*once)
+    assert says(error, WRITES_UNDONE)
+    assert client.call(*once) == error
+    check_members(cluster, client)
+
+
+# ---- across shards
+
+
+@pytest.mark.parametrize("name", OF_LUA)
+def test_a_script_on_copies_is_refused(sharded, name):
+    cluster, client = sharded
+    end, text = OF_LUA[name]
+    argv = script(f"redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) {end}", b"{b}count")
+    assert says(client.call(*argv), text, NOTHING_WRITTEN)
+    assert says(execute(client, words("INCR {b}other"), argv), text, NOTHING_WRITTEN)
+    check_members(cluster, client)
+
+
+def test_a_script_in_its_shard_sees_the_effects_of_a_command_on_copies(sharded):
+    cluster, client = sharded
+    client.ask("SET {b}source 1")
+    argv = [b"EVAL_RO", *script("while redis.call('EXISTS', KEYS[1]) == 1 do end")[1:]]
+    assert says(execute(client, words("RENAME {b}source {a}count"), argv), "script-steps-max", NOTHING_WRITTEN)
+    assert execute(client, words("RENAME {b}source {a}other"), argv) == [OK, None]
+    check_members(cluster, client, new_keys=1)
+
+
+@pytest.mark.parametrize(
+    "chance",
+    [
+        "math.random(2)",
+        "redis.call('TIME')[2] / 1000",
+        "redis.call('SRANDMEMBER', '{a}set')",
+        "redis.call('SPOP', '{a}set')",
+        "redis.call('PTTL', '{a}long')",
+    ],
+)
+def test_the_commit_has_the_time_and_the_random_numbers_of_the_vote(sharded, chance):
+    cluster, client = sharded
+    client.ask("EXPIRE {a}long 1000")
+    argv = script(f"redis.call('INCR', KEYS[1]) if math.floor({chance}) % 2 == 1 then redis.call('GET', 'other') end")
+    committed, steps = 0, Random(1)
+    for _ in range(30):
+        client.post(*transaction(ELSEWHERE, argv))
+        for _ in range(4):
+            while client.is_silent:
+                cluster.step_randomly(steps)
+            reply = client.receive()
+        committed += not says(reply, NOTHING_WRITTEN)
+    assert 0 < committed < 30
+    assert client.ask("MGET {a}count {b}count") == [b"%d" % committed] * 2
+    check_members(cluster, client, new_keys=2)
+
+
+def post_together(cluster, *transactions):
+    clients = [cluster.connect(at=1) for _ in transactions]
+    for client, commands in zip(clients, transactions, strict=True):
+        client.post(*transaction(*commands))
+    return [
+        [client.wait() for _ in range(len(commands) + 2)][-1]
+        for client, commands in zip(clients, transactions, strict=True)
+    ]
+
+
+NEEDS_FLAG = script(
+    "if redis.call('EXISTS', '{a}flag') == 0 then redis.call('INCR', KEYS[1]) redis.call('GET', 'other') end"
+)
+SET_FLAG = words("SET {a}flag 1")
+
+
+def test_a_dry_run_sees_the_earlier_transactions_of_its_round(sharded):
+    cluster, client = sharded
+    client.call(*SET_FLAG)
+    first, second = post_together(cluster, [ELSEWHERE, words("DEL {a}flag")], [ELSEWHERE, NEEDS_FLAG])
+    assert first == [1, 1]
+    assert says(second, "undeclared key")
+    check_members(cluster, client, new_keys=1)
+
+
+def test_a_transaction_is_left_out_with_the_one_on_which_its_dry_run_depends(sharded):
+    cluster, client = sharded
+    refused = words("EVAL redis.call('GET','other') 1 {b}count")
+    replies = post_together(cluster, [refused, SET_FLAG], [words("INCR {c}other"), NEEDS_FLAG])
+    assert all(says(each, "undeclared key") for each in replies)
+    check_members(cluster, client)
+
+
+def test_scripts_on_one_key_share_a_round(sharded):
+    cluster, client = sharded
+    counting = script("return redis.call('INCR', KEYS[1])")
+    execute(client, ELSEWHERE, counting)
+    log = cluster.replicas[4].node.log
+    before = log.last_index
+    assert sorted(post_together(cluster, *[[ELSEWHERE, counting]] * 20)) == [[count, count] for count in range(2, 22)]
+    assert log.last_index - before <= 6
+
+
+def test_a_dry_run_changes_no_large_collection(sharded):
+    cluster, client = sharded
+    numbers = [b"%d" % number for number in range(4000)]
+    call_all(client, [[b"HSET", b"{a}h", *numbers], [b"ZADD", b"{a}z", *numbers], [b"SADD", b"{a}s", *numbers]])
+    edits = (
+        "return {redis.call('HDEL', '{a}h', 0), redis.call('HINCRBY', '{a}h', 2, 1), redis.call('SADD', '{a}s', 'x'),"
+        " redis.call('SREM', '{a}s', 0), redis.call('ZPOPMIN', '{a}z')[1], redis.call('ZINCRBY', '{a}z', 1, 3)}"
+    )
+    assert execute(client, ELSEWHERE, script(edits)) == [1, [1, 4, 1, 1, b"1", b"3"]]
+    check_members(cluster, client, new_keys=4)
+
+
+def test_a_round_waits_for_a_long_dry_run(sharded, monkeypatch):
+    """Shard 2 takes longer for each vote than a round otherwise waits, and than leaders tolerate a lock."""
+    cluster, client = sharded
+    on_vote, late = Sequencer._on_vote, []
+
+    def delay(sequencer, round_, number, reply):
+        vote = partial(on_vote, sequencer, round_, number, reply)
+        late.append(vote) if number == 2 else vote()
+
+    monkeypatch.setattr(Sequencer, "_on_vote", delay)
+    client.post(*transaction(ELSEWHERE, script("return redis.call('INCR', KEYS[1])")))
+    cluster.advance(4500)
+    [vote] = late
+    vote()
+    assert [client.wait(ms=1000) for _ in range(4)][-1] == [1, 1]
