@@ -9,6 +9,7 @@ import pytest
 from raftkv.frontend.handlers import raft as raft_commands
 from raftkv.frontend.handlers.replication import Copies
 from raftkv.group.announcer import Announcer
+from raftkv.group.disk_speed import DiskSpeed
 from raftkv.group.forwarding import forwarder
 from raftkv.group.parts import members
 from raftkv.group.parts.backups import Backups
@@ -107,7 +108,7 @@ MUTANTS = {
     ),
     "a quick closed loop": (
         Announcer._gains,
-        "pace.trip_ms >= 1",
+        "pace.trip_ms >= GAINING_TRIP_MS_MIN",
         "True",
         commands.test_a_quick_closed_loop_of_several_clients_gets_no_announcement,
     ),
@@ -231,7 +232,7 @@ MUTANTS = {
     "reads wait for a late sync": (FollowerReads.retry_uncommitted, "index_request.time_ms", "False", STALLED),
     "further reads skip the round": (FollowerReads.ask, "self._is_sync_late", "False", STALLED),
     "a hung disk counts as fast": (
-        Announcer.sync_us.fget,
+        DiskSpeed.sync_us.fget,
         "1000 *",
         "0 *",
         directed.test_no_announcement_while_the_writers_disk_hangs,
