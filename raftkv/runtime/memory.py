@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv import compiled
-from raftkv.portable.resources import available_bytes, release_free_pages, resident_bytes
+from raftkv.portable.resources import release_free_pages, resident_bytes
 from raftkv.redis.engine import lazy_free
 from raftkv.runtime.clock import computed_ms
 
@@ -47,16 +47,6 @@ FAR_ABOVE_SHARE: Final = 0.25
 TRIM_INTERVAL_MS: Final = 500
 """While RSS stays too high, free pages are returned at most so often, and in a hundredth of the time. While it grows,
 this may take a tenth of the time."""
-
-SMALL_MEMORY_BYTES: Final = 160 * 1024 * 1024
-SMALL_LOG_CACHE_BYTES: Final = 2 * 1024 * 1024
-
-
-def log_cache_bytes(configured_bytes: int, maxmemory: int) -> int:
-    """Return the size of the log cache. It is smaller with `maxmemory` in a small container: eviction does not count
-    the cache, so the kernel would kill the member. Without eviction, it would take most of the room for data."""
-    is_small = maxmemory and available_bytes() < SMALL_MEMORY_BYTES
-    return min(configured_bytes, SMALL_LOG_CACHE_BYTES) if is_small else configured_bytes
 
 
 def _count_allocations() -> Callable[[], int] | None:

@@ -8,7 +8,7 @@ from raftkv import config
 from raftkv.commands.failures import AUTOMATIC_MEMORY_FULL as OOM
 from raftkv.commands.replies import OK
 from raftkv.group.parts.eviction import Eviction
-from raftkv.runtime import automatic_limit, memory
+from raftkv.runtime import memory, memory_limit
 from raftkv.settings import DEFAULTS
 
 MB = 1024 * 1024
@@ -19,7 +19,7 @@ SHARE = "redis.memory_percent_max"
 def served_in_1000_mb(monkeypatch) -> None:
     monkeypatch.setattr(memory.PROGRAM, "is_member", True)
     monkeypatch.setattr(memory.PROGRAM, "size_bytes", 70 * MB)
-    monkeypatch.setattr(automatic_limit, "available_bytes", lambda: 1000 * MB)
+    monkeypatch.setattr(memory_limit, "available_bytes", lambda: 1000 * MB)
 
 
 @pytest.fixture(params=[1, 2], ids=["leader", "follower"])
@@ -73,14 +73,14 @@ def test_snapshots_and_fragmentation_may_take_a_part_of_the_rest(client_at, monk
     [({}, "50"), ({SHARE: "0"}, "0"), ({SHARE: "70"}, "70"), ({"machine.class": "shop:Shop"}, None)],
 )
 def test_what_a_new_cluster_logs(given, logged) -> None:
-    assert automatic_limit.founding_settings(config.overridden(DEFAULTS, given)).get(SHARE) == logged
+    assert memory_limit.founding_settings(config.overridden(DEFAULTS, given)).get(SHARE) == logged
 
 
 def test_embedded_members_have_none(monkeypatch) -> None:
     monkeypatch.setattr(memory.PROGRAM, "is_member", False)
-    assert not automatic_limit.founding_settings(DEFAULTS)
-    assert not automatic_limit.automatic_limit_bytes(config.overridden(DEFAULTS, {SHARE: "50"}))
+    assert not memory_limit.founding_settings(DEFAULTS)
+    assert not memory_limit.automatic_limit_bytes(config.overridden(DEFAULTS, {SHARE: "50"}))
 
 
 def test_a_tiny_share_leaves_room_for_data() -> None:
-    assert automatic_limit.automatic_limit_bytes(config.overridden(DEFAULTS, {SHARE: "1"})) == (70 + 16 + 16) * MB
+    assert memory_limit.automatic_limit_bytes(config.overridden(DEFAULTS, {SHARE: "1"})) == (70 + 16 + 16) * MB

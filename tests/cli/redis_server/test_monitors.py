@@ -9,8 +9,8 @@ import pytest
 from raftkv.cli.redis_server.configuration import translate
 from raftkv.cli.redis_server.directives import DirectiveReader
 from raftkv.commands.replies import OK
-from raftkv.frontend.handlers import config_maxmemory
 from raftkv.health.report import read_info
+from raftkv.runtime import memory_limit
 from raftkv.settings import DEFAULTS, MIB
 from tests.cli.redis_server.data.volume import Volume, dump_of
 from tests.integration.cluster import Client, ReplyError
@@ -36,9 +36,9 @@ def with_limit(limit_bytes):
 
 @pytest.mark.parametrize(("given_mib", "limit_mib"), [(0, 0), (1, 97), (64, 160), (128, 192), (200, 200), (999, 999)])
 def test_the_addition_stops_below_the_members_memory(given_mib, limit_mib, monkeypatch):
-    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
-    assert config_maxmemory.limit_for(given_mib * MIB, with_limit(100 * MIB)) == limit_mib * MIB
-    assert config_maxmemory.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
+    monkeypatch.setattr(memory_limit, "available_bytes", lambda: 256 * MIB)
+    assert memory_limit.limit_for(given_mib * MIB, with_limit(100 * MIB)) == limit_mib * MIB
+    assert memory_limit.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_the_addition_stops_below_the_members_memory(given_mib, limit_mib, monke
     ],
 )
 def test_the_addition_to_a_directive_has_the_same_bound(given_bytes, limit_bytes, monkeypatch, tmp_path):
-    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
+    monkeypatch.setattr(memory_limit, "available_bytes", lambda: 256 * MIB)
     file = tmp_path / "redis.conf"
     file.write_text(f"maxmemory {given_bytes}")
     for arguments in (["--maxmemory", str(given_bytes)], [str(file)]):
@@ -65,12 +65,12 @@ def test_the_addition_to_a_directive_has_the_same_bound(given_bytes, limit_bytes
     [(100, 50, 75), (128, 1, 96), (128, 64, 96), (128, 110, 110), (150, 64, 96), (160, 64, 96), (161, 64, 97)],
 )
 def test_the_addition_leaves_room_for_data_in_little_memory(memory_mib, given_mib, limit_mib, monkeypatch):
-    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: memory_mib * MIB)
+    monkeypatch.setattr(memory_limit, "available_bytes", lambda: memory_mib * MIB)
     settings = translate(DirectiveReader(["--maxmemory", f"{given_mib}mb"]).read(), {}).settings
     assert settings.redis.memory_bytes_max == limit_mib * MIB
-    assert config_maxmemory.limit_for(given_mib * MIB, with_limit(0)) == limit_mib * MIB
-    assert config_maxmemory.limit_for(MIB - 1, with_limit(0)) == MIB - 1
-    assert config_maxmemory.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
+    assert memory_limit.limit_for(given_mib * MIB, with_limit(0)) == limit_mib * MIB
+    assert memory_limit.limit_for(MIB - 1, with_limit(0)) == MIB - 1
+    assert memory_limit.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
 
 
 @pytest.mark.long
@@ -143,9 +143,9 @@ def test_a_cache_with_the_usual_flags_stays_within_its_container(
 
 @pytest.mark.parametrize("limit_bytes", [0, 1, 64 * MIB, 96 * MIB, 96 * MIB + 1, 200 * MIB, 2**63 - 1])
 def test_setting_the_shown_value_keeps_the_limit(limit_bytes, monkeypatch):
-    monkeypatch.setattr(config_maxmemory, "available_bytes", lambda: 256 * MIB)
+    monkeypatch.setattr(memory_limit, "available_bytes", lambda: 256 * MIB)
     settings = with_limit(limit_bytes)
-    assert config_maxmemory.limit_for(config_maxmemory.shown_maxmemory(settings), settings) == limit_bytes
+    assert memory_limit.limit_for(memory_limit.shown_maxmemory(settings), settings) == limit_bytes
 
 
 @pytest.mark.long
