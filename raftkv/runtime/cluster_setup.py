@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -22,7 +23,7 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, NotDone, RaftkvError, Unavailable
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
-from raftkv.runtime.join_addresses import JoinAddress, JoinRound
+from raftkv.runtime.join_addresses import first_answer
 from raftkv.runtime.joining import (
     PATIENCE_S,
     addresses_in,
@@ -105,23 +106,13 @@ class ClusterSetup(SetupRequests):
 
     async def _join(self, addresses: list[str]) -> Simple | Error:
         """Join, unless this member has joined already. Raises the exceptions of `status_of` and `ask_to_be_added`."""
-        other_id = await self._cluster_of(addresses)
+        other_id = await first_answer(addresses, partial(cluster_id_at, self._settings, log=self._log))
         if other_id != self._cluster_id:
             return Error(f"ERR this member belongs to cluster {self._cluster_id}, those at the addresses to {other_id}")
         membership, own_id = self._node.membership, self._node.id
         if own_id not in membership.voters + membership.learners:
             await ask_to_be_added(self._settings, addresses, self._cluster_id, self._machine, self._log)
         return OK
-
-    async def _cluster_of(self, addresses: list[str]) -> str:
-        """Return the cluster of the first member that answers. Raises what the last of `addresses` raises."""
-        failures: dict[JoinAddress, Exception] = {}
-        async for address in JoinRound(addresses):
-            try:
-                return await cluster_id_at(self._settings, address, self._log)
-            except Exception as error:
-                failures[address] = error
-        raise failures[addresses[-1]]
 
 
 NOWHERE: Final = ClusterOrigin("", {})

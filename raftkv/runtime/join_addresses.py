@@ -1,22 +1,28 @@
 """The addresses at which a member looks for its cluster. A DNS name with several IP addresses stands for all of them.
 
 A connection to such a name reaches only the first IP address that accepts it. That is usually the member itself,
-because glibc sorts the machine's own address first. So a round has two parts:
-
-1. The addresses as they are given. These attempts pass over a dead IP address within a moment (`net/dialling.py`).
-2. Each IP address of the names that have several. Every round looks them up again, because records come and go.
+because glibc sorts the machine's own address first. So the IP addresses are asked, too, and concurrently, because many
+may be silent: dead ones, and those of members that already listen but still look for their cluster. Names are looked up
+again each time, because records come and go.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, Self
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple, TypeVar
 
 import trio
 
+from raftkv.client.retries import MemberRotation
+from raftkv.errors import NotDone
 from raftkv.net.dialling import look_up
 from raftkv.settings import join_address, split_address
+
+CONCURRENT_REQUESTS_MAX: Final = 32
+GRACE_S: Final = 0.25
+"""How long concurrent requests may go on after the first answer. A member logs a handshake that is broken off."""
+
+T = TypeVar("T")
 
 
 class Resolved(NamedTuple):
@@ -50,46 +56,83 @@ def count_hosts(ips: Sequence[str], condition: Callable[[str], bool]) -> int:
     return min((sum(map(condition, family)) for family in families if family), default=0)
 
 
-class JoinRound:
-    """An async iterator over one round of addresses. It looks up a name only when all earlier addresses are used up."""
-
-    def __init__(self, given: Iterable[str]) -> None:
-        self._unresolved = deque(dict.fromkeys(given))
-        self._ready = deque[JoinAddress](self._unresolved)
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> JoinAddress:
-        while self._unresolved and not self._ready:
-            found = await resolve(self._unresolved.popleft())
-            if len(found) > 1:
-                self._ready.extend(found)
-        if not self._ready:
-            raise StopAsyncIteration
-        return self._ready.popleft()
+async def several_ips(address: str) -> list[Resolved]:
+    """Return the IP addresses of `address`, or none if a connection to it has no choice."""
+    found = await resolve(address)
+    return found if len(found) > 1 else []
 
 
-class JoinAttempts:
-    """An endless async iterator over rounds of addresses, with a pause between two rounds."""
+async def ask_concurrently(
+    addresses: Sequence[JoinAddress], ask: Callable[[JoinAddress], Awaitable[T]]
+) -> tuple[dict[JoinAddress, T], dict[JoinAddress, Exception]]:
+    """Return the answers, fastest first, and the failures. An address that is still silent GRACE_S after the first
+    answer is in neither. `ask` must change nothing."""
+    answers: dict[JoinAddress, T] = {}
+    failures: dict[JoinAddress, Exception] = {}
+    limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
-    def __init__(self, given: Sequence[str], pause_s: float) -> None:
-        self._given, self._pause_s = given, pause_s
-        self._round = JoinRound(given)
-        self._reasons: dict[JoinAddress, str] = {}
+    async def ask_one(address: JoinAddress) -> None:
+        async with limiter:
+            try:
+                answers[address] = await ask(address)
+            except Exception as error:  # another server may say anything
+                failures[address] = error
+            else:
+                nursery.cancel_scope.relative_deadline = min(nursery.cancel_scope.relative_deadline, GRACE_S)
 
-    def is_news(self, address: JoinAddress, error: Exception) -> bool:
-        """Whether the attempt at `address` has failed for another reason than last time, which is worth logging."""
-        is_new = self._reasons.get(address) != str(error)
-        self._reasons[address] = str(error)
-        return is_new
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(ask_one, address)
+    return answers, {address: failures[address] for address in addresses if address in failures}
 
-    def __aiter__(self) -> Self:
-        return self
 
-    async def __anext__(self) -> JoinAddress:
-        await trio.lowlevel.checkpoint()
-        while (address := await anext(self._round, None)) is None:
-            await trio.sleep(self._pause_s)
-            self._round = JoinRound(self._given)
-        return address
+async def first_answer(given: Sequence[str], ask: Callable[[JoinAddress], Awaitable[T]]) -> T:
+    """Ask the given addresses in turn, and then the IP addresses of each, until `ask` returns. If it never does, raises
+    what it has raised for the last given address."""
+    failure: Exception = NotDone("there is no address to ask")
+    for address in given:
+        try:
+            return await ask(address)
+        except Exception as error:  # another server may say anything
+            failure = error
+    for address in given:
+        answers, _ = await ask_concurrently(await several_ips(address), ask)
+        if answers:
+            return next(iter(answers.values()))
+    raise failure
+
+
+async def keep_trying(
+    given: Sequence[str],
+    pause_s: float,
+    probe: Callable[[JoinAddress], Awaitable[object]],
+    attempt: Callable[[JoinAddress], Awaitable[T]],
+    on_failure: Callable[[JoinAddress, Exception, bool], None],
+) -> T:
+    """Make an attempt at one member after the other, with a pause between two rounds, until one succeeds.
+
+    probe: finds the members behind a name with several IP addresses. They get their attempts as they answer it.
+    on_failure: gets what an attempt or a probe has raised, and whether its reason differs from the last one at this
+        address, which is worth logging. It may raise, to give up.
+    """
+    reasons: dict[JoinAddress, str] = {}
+
+    def note(address: JoinAddress, error: Exception) -> None:
+        on_failure(address, error, reasons.get(address) != str(error))
+        reasons[address] = str(error)
+
+    rotation = MemberRotation(given, pause_s).attempts()
+    while True:
+        name = await anext(rotation)
+        ips = await several_ips(name)
+        untried: list[JoinAddress] = [name, *ips]
+        while untried:
+            answers, failures = await ask_concurrently(untried, probe) if ips else ({name: None}, {})
+            for address in answers:
+                try:
+                    return await attempt(address)
+                except Exception as error:  # another server may say anything: that must not end this member
+                    note(address, error)
+            for address, failure in failures.items():
+                note(address, failure)
+            untried = [each for each in untried if each not in answers and each not in failures]

@@ -17,7 +17,7 @@ from raftkv.frontend import expected_peers
 from raftkv.net.dialling import LOOK_UP_S_MAX
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.runtime import auto_joining, joining
-from raftkv.runtime.join_addresses import JoinAttempts, JoinRound, Resolved
+from raftkv.runtime.join_addresses import Resolved, first_answer, keep_trying
 from raftkv.runtime.logs import library_log
 from raftkv.settings import Settings
 from tests.support.certificates import CertificateAuthority
@@ -81,29 +81,72 @@ async def members(tmp_path, monkeypatch):
 # ---- the order of the addresses
 
 
-async def test_a_round_has_the_given_addresses_and_then_those_of_each_name_with_several():
+class Refusing:
+    """A question that fails everywhere. `slow`: address -> the seconds that it takes there."""
+
+    def __init__(self, slow=None):
+        self.slow, self.asked = slow or {}, []
+
+    async def __call__(self, address):
+        self.asked.append((trio.current_time(), str(address)))
+        await self.probe(address)
+        raise NotDone(f"refused at {address}")
+
+    async def probe(self, address):
+        await trio.sleep(self.slow.get(str(address), 0))
+
+
+async def test_the_given_addresses_are_asked_and_then_those_of_each_name_with_several(autojump_clock):
     NameServer({"two.test": ["::1", "127.0.0.1", "::1"], "one.test": ["127.0.0.3"]})
-    given = ["two.test:1", "unknown.test:2", "one.test:3", "127.0.0.4:4"]
-    assert [str(each) async for each in JoinRound(given)] == [*given, "[::1]:1", "127.0.0.1:1"]
+    given, ask = ["two.test:1", "unknown.test:2", "one.test:3", "127.0.0.4:4"], Refusing({"[::1]:1": 5})
+    with pytest.raises(NotDone, match=r"at 127\.0\.0\.4:4"):
+        await first_answer(given, ask)
+    assert ask.asked[:4] == [(0, each) for each in given]
+    assert sorted(ask.asked[4:]) == [(0, "127.0.0.1:1"), (0, "[::1]:1")]
 
 
 async def test_each_round_follows_the_records(autojump_clock):
-    names, attempts = NameServer({}), JoinAttempts(["kv.test:1"], 1)
-    assert [await anext(attempts) for _ in range(2)] == ["kv.test:1"] * 2
-    for ips in (["127.0.0.1", "127.0.0.2"], ["127.0.0.2", "127.0.0.3"]):
-        names.records["kv.test"] = ips
-        assert [str(await anext(attempts)) for _ in range(3)] == [*(f"{ip}:1" for ip in ips), "kv.test:1"]
-    assert trio.current_time() == 3
+    names, attempt = NameServer({}), Refusing()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keep_trying, ["kv.test:1"], 1, attempt.probe, attempt, lambda *_: None)
+        await trio.sleep(0.5)
+        assert attempt.asked == [(0, "kv.test:1")]
+        for ips in (["127.0.0.1", "127.0.0.2"], ["127.0.0.2", "127.0.0.3"]):
+            names.records["kv.test"], attempt.asked = ips, []
+            await trio.sleep(1)
+            assert sorted(address for _, address in attempt.asked) == [*(f"{ip}:1" for ip in ips), "kv.test:1"]
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_slow_member_gets_its_attempt_although_faster_ones_always_fail(autojump_clock):
+    NameServer({"kv.test": ["127.0.0.1", "127.0.0.2", "127.0.0.3"]})
+    members, failed = Refusing({"127.0.0.2:1": 2, "127.0.0.3:1": 60}), []
+
+    async def attempt(address):
+        return "joined" if str(address) == "127.0.0.2:1" else await members(address)
+
+    joined = await keep_trying(["kv.test:1"], 1, members.probe, attempt, lambda at, *_: failed.append(str(at)))
+    assert (joined, sorted(failed)) == ("joined", ["127.0.0.1:1", "kv.test:1"])
+    assert trio.current_time() < 3
+
+
+async def test_a_failed_probe_is_news_once(autojump_clock):
+    NameServer({"kv.test": ["127.0.0.1", "127.0.0.2"]})
+    probe, attempt, news = Refusing(), Refusing(), []
+    with trio.move_on_after(1.5):
+        await keep_trying(["kv.test:1"], 1, probe, attempt, lambda _, __, is_news: news.append(is_news))
+    assert (attempt.asked, news) == ([], [True] * 3 + [False] * 3)
 
 
 async def test_a_look_up_that_hangs_delays_no_given_address_and_hides_no_other_name(autojump_clock):
     NameServer({"kv.test": ["127.0.0.1", "127.0.0.2"]}).hanging.add("hangs.test")
-    times = [trio.current_time() async for _ in JoinRound(["hangs.test:1", "kv.test:1"])]
-    assert times == [0, 0, LOOK_UP_S_MAX, LOOK_UP_S_MAX]
+    with pytest.raises(NotDone):
+        await first_answer(["hangs.test:1", "kv.test:1"], ask := Refusing())
+    assert [time for time, _ in ask.asked] == [0, 0, LOOK_UP_S_MAX, LOOK_UP_S_MAX]
 
 
 async def test_init_finds_the_one_cluster_among_very_many_dead_addresses(autojump_clock, monkeypatch):
-    async def status_of(_settings, address, _log):
+    async def status_of(_settings, address, log):
         if str(address) == "127.0.0.250:1":
             return SimpleNamespace(cluster_id="a1")
         await trio.sleep(joining.ANSWER_S_MAX)
