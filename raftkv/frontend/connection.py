@@ -27,24 +27,25 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftkv.commands.command import DIRTY, KINDS, READ, Kind
-from raftkv.commands.failures import ADDRESS_UNKNOWN, Failure
+from raftkv.commands.failures import ADDRESS_UNKNOWN, SHED, Failure
 from raftkv.commands.replies import Encoded, Error, Reply
 from raftkv.errors import ProtocolError
 from raftkv.frontend.access import ARGS_MAX, may_be_for_other_group, moved, redirects_to_groups
+from raftkv.frontend.client_batch import FastPathClient
 from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import HIDDEN, Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
-from raftkv.frontend.lingering import LingeringConnection
 from raftkv.frontend.ping_replies import PingSlots, count_pings
 from raftkv.frontend.pings import split_pings
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
+from raftkv.group.abandoned import SheddableClient
 from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
-from raftkv.portable.polling import BROKEN, ENDING, ROOM
+from raftkv.portable.polling import BROKEN, ENDING, ROOM, has_ended
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 
@@ -53,10 +54,10 @@ TURNS_AT_ONCE_MAX: Final = 4
 """The most groups that `_commands_max` counts. Other clients wait while this member splits a pipeline."""
 
 
-class ClientConnection(LingeringConnection):
+class ClientConnection(FastPathClient, SheddableClient):
     remote = False
 
-    __slots__ = ("_fast_path", "_receive", "_receive_bytes", "_scheduled", "_slots", "_unread")
+    __slots__ = ("_fast_path", "_receive", "_receive_bytes", "_scheduled", "_slots", "_unread", "shed_with")
 
     def __init__(
         self, frontend: Frontend, sock: socket.socket | TlsSocket, client_id: int, address: str, local_address: str
@@ -397,6 +398,27 @@ class ClientConnection(LingeringConnection):
             return False
         return not any(slot is HIDDEN for slot in self._slots or ())  # CLIENT REPLY ON may end the pipeline
 
+    def check_socket(self) -> None:
+        if not (self.closed or self.ending) and has_ended(self.fd):
+            self.ending, self.can_take_fast_path = True, False
+
+    def on_shed(self, error: Failure) -> None:
+        self.shed_with = error
+        self.frontend.stats.commands_shed += len(self.pipeline)
+        if error is SHED:
+            self.frontend.stats.shed_ms = self.frontend.now_ms()
+
+    def on_pipeline_after_end(self, commands: list[list[bytes]]) -> None:
+        """The replica cannot see how long these commands have waited for the event loop, so they are shed here."""
+        self.is_unanswered = True
+        if self.has_left and self.frontend.accept_queue.is_loop_overloaded and not any(map(_is_client_reply, commands)):
+            self.shed_with = SHED
+
+    def shed_later_pipeline(self, commands: list[list[bytes]], error: Failure) -> None:
+        self.pipeline = commands
+        self.on_shed(error)
+        self.on_not_done(error)
+
     # ---- all replies to a pipeline, in order, and out
 
     def finish(self, data: bytes) -> None:
@@ -463,9 +485,23 @@ class ClientConnection(LingeringConnection):
             self._look_for_more()
         return None
 
+    def close(self, reason: str) -> None:
+        """After a clean stop (`parts/stopping.py`) or a dismissal (`parts/stranded.py`), the replies must arrive."""
+        if (self.frontend.is_stopping or self.is_dismissed) and not self.closed:
+            has_input = bool(self.queued) or not self.parser.is_fresh
+            self.frontend.stopping.lingering.add(
+                self.sock.fileno(), self.frontend.now_ms(), has_input=has_input, last_active_ms=self.last_active_ms
+            )
+            self.frontend.stopping.wake()
+        super().close(reason)
+
     def on_closed(self, reason: str) -> None:
         self.can_take_fast_path = False
         self.is_unanswered |= self._scheduled
         self.huge_reply = None
         self.queued = []
         self.frontend.on_client_closed(self, reason)
+
+
+def _is_client_reply(argv: list[bytes]) -> bool:
+    return len(argv) > 1 and argv[0].lower() == b"client" and argv[1].lower() == b"reply"
