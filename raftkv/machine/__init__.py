@@ -1,3 +1,13 @@
-"""The contract for replicated state machines (`interface.py`), and ways to write one."""
+"""The contract for replicated state machines, and ways to write one.
 
-from __future__ import annotations
+Begin with `interface.py`.
+
+    register.py        the smallest example
+    waiting.py         an optional part of the contract, as are `changes.py` and `eviction.py`
+    envelope.py        a command with its context, such as its session or its transaction
+    options.py         the options of a machine
+
+    declared/          `raftkv.Machine`
+    determinism/       refuses user code that would make members differ
+    schemas/           what user code stores, and which edits keep it
+"""

@@ -1,0 +1,5 @@
+"""The commands that concern a connection or the cluster. Most files have the name of their command.
+
+Begin with `basic.py`. Each file declares its commands with `frontend/specs.py`, and `frontend/command_table.py` finds
+them.
+"""

@@ -1,0 +1,1 @@
+"""Hashes. Begin with `value.py` and `commands.py`. `expiring.py` adds fields with a TTL."""

@@ -1,0 +1,1 @@
+"""Sets. Begin with `value.py` and `commands.py`. `algebra.py` combines several."""

@@ -1,0 +1,1 @@
+"""Strings, bitmaps and HyperLogLogs. Begin with `value.py` and `commands.py`. `rope.py` holds a long string."""
