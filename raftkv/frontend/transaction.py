@@ -36,12 +36,14 @@ from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
+from raftkv.frontend.parts.pubsub.subscriptions import NAME_BYTES_MAX
 from raftkv.frontend.preparation import PreparedCommands, prepare
 from raftkv.frontend.procedures import is_procedure
 from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
 from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.machine.provisional_watches import LocalWatch
 from raftkv.redis.engine.limits import TRANSACTION_COST_MAX
+from raftkv.redis.engine.versions import SUBSCRIBER_COUNTS_SINCE
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -315,6 +317,8 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         client.end_transaction()
         return exec_abort(TOO_MANY_MESSAGES)
     frontend.stats.commands += len(transaction.queue)
+    if transaction.own_commands:
+        _move_messages_into_machine(frontend, transaction)
     if transaction.own_commands and any(is_procedure(spec) for spec, _ in transaction.queue):
         refusal = procedure_transactions.refusal(client, transaction)
         client.end_transaction()
@@ -347,6 +351,20 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         return request.submit(watches.kind, argv, len(argv[1]))
     client.end_transaction()
     return ForMachine(watches.kind, argv, watches.on_reply, cost)
+
+
+def _move_messages_into_machine(frontend: Frontend, transaction: Transaction) -> None:
+    """The connection publishes after the machine's commands, and so after the messages of scripts. To keep its place, a
+    message before a script becomes a script, too."""
+    queue, script_spec = transaction.queue, frontend.commands.get(b"eval")
+    if script_spec is None or frontend.replica.machine_view.version < SUBSCRIBER_COUNTS_SINCE:
+        return
+    last = max((at for at, (spec, _) in enumerate(queue) if spec.name in ("eval", "evalsha", "fcall")), default=0)
+    for at, (spec, argv) in enumerate(queue[:last]):
+        if spec.name in ("publish", "spublish") and len(argv[1]) <= NAME_BYTES_MAX:
+            script = b"return redis.call('%b', ARGV[1], ARGV[2])" % spec.name.encode()
+            queue[at] = script_spec, [b"EVAL", script, b"0", *argv[1:]]
+            transaction.own_commands -= 1
 
 
 def _compares_too_much(frontend: Frontend, transaction: Transaction) -> bool:
