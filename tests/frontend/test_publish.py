@@ -10,7 +10,7 @@ import pytest
 from raftkv.commands.replies import OK, Error, Push, Simple
 from raftkv.frontend import transaction
 from raftkv.frontend.handlers import subscribe
-from raftkv.frontend.parts.pubsub import broadcast, publishing
+from raftkv.frontend.parts.pubsub import broadcast, publishing, send_queue
 from raftkv.frontend.parts.pubsub.publishing import JOINING_MS
 from raftkv.frontend.parts.pubsub.subscriptions import NAME_TOO_LONG
 from raftkv.group.events import Published
@@ -222,6 +222,7 @@ def test_publishers_wait_for_a_slow_member_and_no_message_is_lost(
     three: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(broadcast, "WINDOW_BYTES", 1000)
+    monkeypatch.setattr(send_queue, "WINDOW_BYTES", 1000)
     monkeypatch.setattr(publishing, "COPIES_PER_PASS", 2)
     subscriber, publisher = three.connect(at=2), three.connect(at=1)
     subscriber.ask("SUBSCRIBE a")
@@ -234,13 +235,14 @@ def test_publishers_wait_for_a_slow_member_and_no_message_is_lost(
 @pytest.mark.slow
 def test_publishers_do_not_wait_for_a_stopped_member(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast, "WINDOW_BYTES", 1000)
-    monkeypatch.setattr(broadcast, "WAITING_BYTES_MAX", 10_000)
+    monkeypatch.setattr(send_queue, "WINDOW_BYTES", 1000)
+    monkeypatch.setattr(send_queue, "WAITING_BYTES_MAX", 10_000)
     publisher = three.connect(at=1)
     three.cut_off = {3}
     publisher.post(*([b"PUBLISH", b"a", b"%d" % number] for number in range(300)))
-    three.advance(broadcast.STALLED_MS + 3000)
+    three.advance(send_queue.STALLED_MS + 3000)
     assert everything(publisher) == [0] * 300
-    assert three.frontend.publishing.broadcast._members[3].waiting_bytes < 20_000
+    assert three.frontend.publishing.broadcast._queues[3].waiting_bytes < 20_000
 
 
 def test_counts_and_messages_of_a_faulty_member(three: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -416,7 +418,9 @@ def test_key_events_do_not_fill_the_memory(cluster: Cluster, monkeypatch: pytest
     client.ask("SUBSCRIBE a")
     for _ in range(100):
         cluster.frontend.publishing.on_published(Published([(b"a", b"", False)]))
-    assert len(everything(client)) == 12
+    assert cluster.frontend.publishing._queued <= 12
+    cluster.run()
+    assert client.connection.closed
 
 
 def test_client_reply_skip_does_not_hide_the_reply_behind_a_subscription(cluster: Cluster) -> None:

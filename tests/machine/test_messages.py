@@ -73,7 +73,7 @@ def test_the_trial_of_a_migration_publishes_nothing(make_cluster, machine, messa
     cluster._flags["machine-class"] = f"{__name__}:{machine}"
     cluster.restart(1)
     port, sent = cluster.open(1), []
-    port._frontend.publishing.deliver = lambda publications: sent.extend(each.message for each in publications)
+    port._frontend.publishing._enqueue = lambda queued: sent.extend(each.message for each in queued.publications)
     cluster.connect(at=1).ask("SUBSCRIBE bell")
     cluster.advance(3000)
     assert cluster.replicas[1].leads

@@ -13,37 +13,41 @@ known subscriber elsewhere, it is in no hurry, and waits for others until the ne
 Apart from this, the numbers of subscribers are only for the replies to PUBLISH and PUBSUB. A member tells the numbers
 that have changed when a pass of the event loop ends, and all of them when a link is new.
 
-**Slow members.** A member that gets more messages than it can deliver must still hear the leader. So at most
-`WINDOW_BYTES` are on their way to it, and it says when it has delivered them. The rest waits here, and meanwhile those
-who publish wait for their replies (`is_congested`). Nobody waits for a member that delivers nothing: it misses
-messages when `WAITING_BYTES_MAX` wait for it.
-
-As in Redis, a message is delivered at most once. If a link breaks, the messages on their way are lost.
+**Slow members and broken links.** A member confirms the messages that it has delivered. Until then they are kept, and
+sent again on a new link (`send_queue.py`). While too many are in flight, those who publish wait for their replies
+(`is_congested`), but not for a member that delivers nothing. If messages cannot be kept, their receiver hears of the
+gap, and disconnects its subscribers.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
+from raftkv.frontend.parts.pubsub.ordering import EVERYBODY, LOG, MessageRange
+from raftkv.frontend.parts.pubsub.send_queue import WINDOW_BYTES, KeptFrame, SendQueue
 from raftkv.frontend.parts.pubsub.subscriptions import Audiences, NameKind, Publication
+from raftkv.machine.interface import StreamPosition
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime.member import Member
-from raftkv.wire.peer import FOR_SUBSCRIBERS, PeerMessage, Publications, PublicationsDelivered, SubscriberCounts
+from raftkv.wire.peer import (
+    FOR_SUBSCRIBERS,
+    MESSAGE_STREAMS_SINCE,
+    PeerMessage,
+    Publications,
+    PublicationsDelivered,
+    SubscriberCounts,
+)
 
 FRAME_BYTES: Final = 64 * 1024
 """Messages travel together up to this size. So the links stay free for the messages of the Raft group."""
 
 MESSAGE_BYTES: Final = 64
 """How many bytes a message counts in addition to its text."""
-
-WINDOW_BYTES: Final = 4 * 1024 * 1024
-WAITING_BYTES_MAX: Final = 32 * 1024 * 1024
-STALLED_MS: Final = 2000
-"""A member that has delivered nothing for this time holds nobody up any more."""
 
 REPORT_INTERVAL_MS: Final = 100
 
@@ -58,70 +62,173 @@ class OtherMember(msgspec.Struct, kw_only=True, eq=False):
 
     untold: kind -> names of which it does not know the number of subscribers here.
     counts: kind and name -> how many of its clients have subscribed.
-    waiting: messages that are not on their way yet, with their sizes.
-    in_flight_bytes: the size of the messages that are on their way.
-    moved_ms: when it last had nothing to deliver, or said that it has delivered something.
+    counts_messages: whether it knows which messages it has got before. Release 0.16.0 does not.
+    is_new: whether it has not yet heard how many messages this member has sent.
     unreported_bytes: the size of its own messages that were delivered here without telling it.
     reported_ms: when it was last told so.
     """
 
     untold: dict[NameKind, dict[bytes, None]]
     counts: dict[tuple[int, bytes], int] = {}
-    waiting: deque[tuple[Publications, int]] = msgspec.field(default_factory=deque)
-    waiting_bytes: int = 0
-    in_flight_bytes: int = 0
-    moved_ms: int
+    counts_messages: bool
+    is_new: bool = True
     unreported_bytes: int = 0
     reported_ms: int
 
 
-def _size_bytes(messages: Iterable[tuple[int, bytes, bytes]]) -> int:
-    return sum(len(channel) + len(message) + MESSAGE_BYTES for _, channel, message in messages)
+def _size_bytes(messages: Collection[tuple[int, bytes, bytes]]) -> int:
+    return sum([len(channel) + len(message) for _, channel, message in messages]) + MESSAGE_BYTES * len(messages)
 
 
 class Broadcast:
     """This member's side of publish/subscribe between members.
 
-    deliver: sends messages of another member to the subscribers here, and calls its second argument when that is done.
+    instance: tells this stream of messages from those that the member has sent before it started.
+    receive: takes the messages of another member.
     """
 
     receives = FOR_SUBSCRIBERS
 
     def __init__(
-        self, member: Member, audiences: Audiences, deliver: Callable[[list[Publication], Callable[[], None]], None]
+        self, member: Member, audiences: Audiences, instance: int, receive: Callable[[MessageRange], None]
     ) -> None:
+        self._member = member
         self._links, self._event_loop, self._log = member.links, member.event_loop, member.log
+        self._order = member.replica.message_order
         self._audiences = audiences
-        self._deliver = deliver
+        self._receive = receive
         self._members: dict[int, OtherMember] = {}
+        """The members to which there is a link."""
+
+        self._queues: dict[int, SendQueue] = {}
+        """Each other member of the cluster has one, with or without a link."""
+
+        self._own_id, self._instance = member.settings.node.id, instance
+        self._count = 0
+        """How many messages this instance has published."""
+
         self.unsent: list[Publication] = []
         """Messages that are sent at the end of this pass of the event loop, or at the next tick."""
 
         self._unsent_bytes = 0
+        self._after = (0, 0)
+        """`Publications.last_entry` and `Publications.applied` of the unsent messages."""
+
+        self._framed: list[tuple[KeptFrame, Collection[int] | None]] = []
+        """Frames that are sent at the end of this pass, and their receivers. None: all members."""
+
+        self._last: KeptFrame | None = None
+        """A gap in place of all frames so far, for a member that this one did not know."""
+
+        self.follows_writes = False
+        """Whether commands cause keyspace notifications, which later messages must not overtake."""
+
+        self.hears_writes = False
+        """Whether subscribers of this member get such notifications."""
+
+        self._unlinked_ms: defaultdict[int, int] = defaultdict(int)
+        """Member -> when its last link has closed."""
 
         self._forgotten: list[dict[tuple[int, bytes], int]] = []
         """The counts of members whose link is down. They are removed step by step."""
 
         self._is_due = False
         self._losses = RateLimit()
+        self.follow_members()
+
+    @property
+    def others(self) -> set[int]:
+        """The other members of all shards."""
+        replica = self._member.replica
+        return {*replica.status().membership.members, *replica.groups.addresses} - {self._own_id}
+
+    def follow_members(self) -> None:
+        """Keep messages for each member of the cluster, and for no other one."""
+        peers = sorted(self.others | self._members.keys())
+        self._queues = {peer_id: self._queues.get(peer_id) or self._new_queue() for peer_id in peers}
+
+    def _new_queue(self) -> SendQueue:
+        queue = SendQueue()
+        if self._last is not None:
+            queue.add(self._last.as_gap())
+        return queue
 
     # ---- out
 
-    def publish(self, publications: list[Publication], *, is_awaited: bool) -> None:
-        """Send messages to the other members. `is_awaited`: one of them is known to have subscribers."""
-        if self._members:
+    def publish(self, publications: list[Publication], *, is_awaited: bool) -> StreamPosition:
+        """Send messages to the other members, and return the position of the last one. `is_awaited`: a member is known
+        to have subscribers. Hot."""
+        order = self._order
+        if self._queues:
+            after = order.last_entry, self._member.replica.applied if self.follows_writes else 0
+            if after != self._after:
+                self._make_frames()
+                self._after = after
             self.unsent += publications
             self._unsent_bytes += _size_bytes(publications)
-            if is_awaited or self._unsent_bytes > FRAME_BYTES:
+            # What the machine publishes waits for these messages at every member.
+            if is_awaited or after != (0, 0) or self._unsent_bytes > FRAME_BYTES:
                 self._send_soon()
+        self._count += len(publications)
+        position = self._own_id, self._instance, self._count
+        order.unconfirmed = position if self._queues else None
+        return position
 
-    def send_to(self, members: Container[int], publications: list[Publication]) -> None:
-        """Send messages to these members only, and at once."""
-        self._links.send_all([each for frame in _frames(publications) for each in self._send_or_keep(frame, members)])
+    def send_to(self, members: Collection[int], publications: list[Publication]) -> StreamPosition:
+        """Like `publish`, for these members only."""
+        self._make_frames()
+        self._count += len(publications)
+        self._frame(publications, _size_bytes(publications), members)
+        return self._own_id, self._instance, self._count
 
-    def on_tick(self) -> None:
+    def send_gap_to(self, members: Collection[int]) -> None:
+        """Tell these members that they will never get some messages."""
+        self._make_frames()
+        self._count += 1
+        gap = Publications([], self._instance, self._count, is_gap=True)
+        self._framed.append((KeptFrame(gap, 0, self._member.now_ms()), members))
+        self._send_soon()
+
+    def _make_frames(self) -> None:
+        if self.unsent:
+            self._frame(self.unsent, self._unsent_bytes, None)
+            self.unsent, self._unsent_bytes = [], 0
+
+    def _frame(self, publications: list[Publication], size_bytes: int, members: Collection[int] | None) -> None:
+        """Make frames of the newest messages. They leave later, because an entry may be being applied."""
+        count, now_ms = self._count - len(publications), self._member.now_ms()
+        for messages, frame_bytes in _split(publications) if size_bytes > FRAME_BYTES else [(publications, size_bytes)]:
+            count += len(messages)
+            kept = KeptFrame(Publications(messages, self._instance, count, *self._after), frame_bytes, now_ms)
+            is_too_long = frame_bytes > self._member.settings.peer.frame_bytes_max
+            self._framed.append((kept.as_gap() if is_too_long else kept, members))
+        self._send_soon()
+
+    def on_tick(self, now_ms: int) -> None:
         if self.unsent:
             self._send_soon()
+        for peer_id, member in list(self._members.items()):
+            if member.unreported_bytes:
+                self._report(peer_id, member, 0)
+        for peer_id, queue in self._queues.items():
+            if queue.waiting_bytes:
+                self._drop_excess(peer_id, queue, now_ms)
+        if self._order.unconfirmed is not None and not self._lacked_by(self._queues.values()):
+            self._order.unconfirmed = None
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether a member that stops should wait, because others have yet to confirm messages of its clients."""
+        now_ms = self._member.now_ms()
+        queues = [self._queues[peer_id] for peer_id, member in self._members.items() if member.counts_messages]
+        return self._lacked_by(queue for queue in queues if queue.is_moving(now_ms))
+
+    def _lacked_by(self, queues: Iterable[SendQueue]) -> bool:
+        """Whether messages of this member's clients are unsent, or in one of these queues."""
+        if self._order.unconfirmed is None:
+            return False
+        count = self._order.unconfirmed[2]
+        return bool(self.unsent or self._framed) or any(queue.has_messages_up_to(count) for queue in queues)
 
     def tell(self, kind: NameKind, name: bytes) -> None:
         """The number of subscribers of `name` has changed here."""
@@ -143,6 +250,7 @@ class Broadcast:
 
         The numbers come first. They leave before the client gets the reply to its SUBSCRIBE, so the next PUBLISH at
         another member nearly always counts it."""
+        self._make_frames()
         self._is_due = False
         sends: list[tuple[int, PeerMessage]] = []
         for peer_id, member in self._members.items():
@@ -150,12 +258,32 @@ class Broadcast:
                 sends.append((peer_id, self._counts_for(member)))
                 if any(member.untold.values()):
                     self._event_loop.call_soon(self)
-        if self.unsent:
-            published, self.unsent, self._unsent_bytes = self.unsent, [], 0
-            for frame in _frames(published):
-                sends += self._send_or_keep(frame, self._members)
+            if member.is_new:
+                member.is_new = False
+                sends += [(peer_id, frame) for frame in self._first_frames(self._queues[peer_id], member)]
+        framed, self._framed = self._framed, []
+        for kept, members in framed:
+            self._last = kept
+            for peer_id, queue in self._queues.items():
+                if members is not None and peer_id not in members:
+                    continue
+                if queue.add(kept):
+                    sends.append((peer_id, kept.frame))
+                else:
+                    self._drop_excess(peer_id, queue, kept.published_ms)
         if sends:
             self._links.send_all(sends)
+
+    def _first_frames(self, queue: SendQueue, member: OtherMember) -> list[Publications]:
+        """Return what a new link begins with: the frames that the member may lack, or else how many there have been."""
+        if not member.counts_messages:
+            return []
+        return queue.take() or [Publications([], self._instance, 0 if self._last is None else self._last.frame.count)]
+
+    def _drop_excess(self, peer_id: int, queue: SendQueue, now_ms: int) -> None:
+        if queue.drop_excess(now_ms) and queue.is_linked and (count := self._losses.count(now_ms)):
+            reason = "it does not deliver its messages to its clients fast enough"
+            self._log.warning("publications_lost", peer=peer_id, gaps=count, reason=reason)
 
     def go_on(self) -> None:
         """Go on with what is too long for one pass: tell members more numbers, and forget numbers of members whose link
@@ -183,42 +311,32 @@ class Broadcast:
                 size_bytes += len(name) + MESSAGE_BYTES
         return SubscriberCounts(counts)
 
-    def _send_or_keep(self, frame: Publications, members: Container[int]) -> Iterator[tuple[int, PeerMessage]]:
-        """Yield (member, frame) for those of `members` that can take it now, and keep it for the others."""
-        size_bytes = _size_bytes(frame.messages)
-        for peer_id, member in self._members.items():
-            if peer_id not in members:
-                continue
-            if not member.waiting and member.in_flight_bytes < WINDOW_BYTES:
-                if not member.in_flight_bytes:
-                    member.moved_ms = self._event_loop.pass_ms
-                member.in_flight_bytes += size_bytes
-                yield peer_id, frame
-            elif member.waiting_bytes < WAITING_BYTES_MAX:
-                member.waiting.append((frame, size_bytes))
-                member.waiting_bytes += size_bytes
-            elif count := self._losses.count(self._event_loop.pass_ms):
-                reason = "it does not deliver its messages to its clients fast enough"
-                self._log.warning("publications_lost", peer=peer_id, frames=count, reason=reason)
-
     @property
     def is_congested(self) -> bool:
         """Whether those who publish should wait until the other members have delivered more."""
-        since_ms = self._event_loop.pass_ms - STALLED_MS
-        return any(member.waiting and member.moved_ms > since_ms for member in self._members.values())
+        now_ms = self._event_loop.pass_ms
+        return any(queue.waiting and queue.is_moving(now_ms) for queue in self._queues.values())
 
     # ---- in
 
     def on_link_up(self, peer_id: int) -> None:
         # This copies a million names in some milliseconds. Names without clients here are told as 0.
         untold = {kind: dict.fromkeys(self._audiences.of[kind]) for kind in NameKind}
-        now_ms = self._event_loop.pass_ms
-        self._members[peer_id] = OtherMember(untold=untold, moved_ms=now_ms, reported_ms=now_ms)
+        now_ms, link = self._member.now_ms(), self._links.get(peer_id)
+        counts_messages = link is not None and link.protocol >= MESSAGE_STREAMS_SINCE
+        self._members[peer_id] = OtherMember(untold=untold, counts_messages=counts_messages, reported_ms=now_ms)
+        queue = (self._queues.get(peer_id) or self._new_queue()) if counts_messages else SendQueue()
+        queue.on_link_up(now_ms)
+        self._queues[peer_id] = queue
         self._event_loop.call_soon(self)
 
     def on_link_down(self, peer_id: int) -> None:
         member = self._members.pop(peer_id, None)
-        if member is not None and member.counts:
+        if member is None:
+            return
+        self._unlinked_ms[peer_id] = self._member.now_ms()
+        self._queues[peer_id].on_link_down()
+        if member.counts:
             self._forgotten.append(member.counts)
             self._event_loop.call_soon(self)
 
@@ -231,20 +349,29 @@ class Broadcast:
         elif isinstance(message, SubscriberCounts):
             self._on_counts(member, message)
         else:
-            self._on_delivered(peer_id, member, message)
+            self._on_delivered(peer_id, message)
 
     def _on_publications(self, peer_id: int, member: OtherMember, message: Publications) -> None:
-        size_bytes = _size_bytes(message.messages)
+        report = partial(self._report, peer_id, member, _size_bytes(message.messages))
+        delivery = MessageRange((), (peer_id, message.instance, message.count), (), message.is_gap, EVERYBODY, report)
+        if self._audiences.has_clients:
+            delivery.publications = [Publication(*each) for each in message.messages]
+            index = max(message.last_entry, message.applied) if self.hears_writes else message.last_entry
+            if index and peer_id not in self._member.replica.groups.foreign:
+                delivery.after = [(LOG, 0, index)]
+            if message.age_ms:  # older clients get it in any case, because this member's clock may have stopped
+                delivery.connected_until_ms = max(self._member.now_ms() - message.age_ms, self._unlinked_ms[peer_id])
+        self._receive(delivery)
 
-        def report() -> None:
-            now_ms = self._event_loop.pass_ms
-            member.unreported_bytes += size_bytes
-            is_due = member.unreported_bytes >= WINDOW_BYTES // 4 or now_ms - member.reported_ms >= REPORT_INTERVAL_MS
-            if is_due and self._members.get(peer_id) is member:
-                self._links.send_all([(peer_id, PublicationsDelivered(member.unreported_bytes))])
-                member.unreported_bytes, member.reported_ms = 0, now_ms
-
-        self._deliver([Publication(*each) for each in message.messages], report)
+    def _report(self, peer_id: int, member: OtherMember, size_bytes: int) -> None:
+        """Confirm delivered messages, many at a time."""
+        now_ms = self._event_loop.pass_ms
+        member.unreported_bytes += size_bytes
+        is_due = member.unreported_bytes >= WINDOW_BYTES // 4 or now_ms - member.reported_ms >= REPORT_INTERVAL_MS
+        if is_due and member.unreported_bytes and self._members.get(peer_id) is member:
+            confirmation = PublicationsDelivered(member.unreported_bytes)
+            member.unreported_bytes, member.reported_ms = 0, now_ms
+            self._links.send_all([(peer_id, confirmation)])
 
     def _on_counts(self, member: OtherMember, message: SubscriberCounts) -> None:
         counts = member.counts
@@ -257,29 +384,22 @@ class Broadcast:
             if count != before:
                 self._audiences.change_elsewhere(NameKind(kind), name, count - before)
 
-    def _on_delivered(self, peer_id: int, member: OtherMember, message: PublicationsDelivered) -> None:
-        member.in_flight_bytes = max(0, member.in_flight_bytes - message.size_bytes)
-        member.moved_ms = self._event_loop.pass_ms
-        sends: list[tuple[int, PeerMessage]] = []
-        while member.waiting and member.in_flight_bytes < WINDOW_BYTES:
-            frame, size_bytes = member.waiting.popleft()
-            member.waiting_bytes -= size_bytes
-            member.in_flight_bytes += size_bytes
-            sends.append((peer_id, frame))
-        if sends:
-            self._links.send_all(sends)
+    def _on_delivered(self, peer_id: int, message: PublicationsDelivered) -> None:
+        queue = self._queues[peer_id]
+        queue.on_confirmed(message.size_bytes, self._event_loop.pass_ms)
+        if frames := queue.take():
+            self._links.send_all([(peer_id, frame) for frame in frames])
 
 
-def _frames(published: list[Publication]) -> Iterator[Publications]:
-    """Put messages together into frames. A message above FRAME_BYTES has a frame of its own."""
-    frame: list[tuple[int, bytes, bytes]] = []
+def _split(published: list[Publication]) -> Iterator[tuple[list[Publication], int]]:
+    """Yield the messages of each frame, and their size. A message above FRAME_BYTES has a frame of its own."""
+    frame: list[Publication] = []
     size_bytes = 0
     for publication in published:
         message_bytes = len(publication.channel) + len(publication.message) + MESSAGE_BYTES
         if frame and size_bytes + message_bytes > FRAME_BYTES:
-            yield Publications(frame)
+            yield frame, size_bytes
             frame, size_bytes = [], 0
         frame.append(publication)
         size_bytes += message_bytes
-    if frame:
-        yield Publications(frame)
+    yield frame, size_bytes

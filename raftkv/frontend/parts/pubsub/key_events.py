@@ -3,7 +3,8 @@
 The setting `redis.notify_keyspace_events` is the same on all members. But each member makes the messages itself, for
 its own subscribers (`redis/notifications.py`). The machine gets only those letters of the setting that their channels
 and patterns can match. Without any, writes cost nothing more. With several groups, each leader always makes all
-messages, for the members of the other groups.
+messages, for the members of the other groups. Only one member sees a read, so it always makes `keymiss`, and sends it
+to all members.
 """
 
 from __future__ import annotations
@@ -13,8 +14,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from raftkv.frontend.parts.pubsub.broadcast import Broadcast
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, NameKind, Publication
-from raftkv.redis.engine.notifier import IN_ALL
+from raftkv.redis.engine.notifier import IN_ALL, concerns_commands
+from raftkv.redis.notifications import MISSING
 from raftkv.runtime.member import Member
 
 _CHANNELS: Final = {
@@ -40,10 +43,12 @@ Message = tuple[bytes, bytes, bool]
 
 
 class KeyEvents:
-    def __init__(self, member: Member, deliver: Callable[[list[Message]], None]) -> None:
-        """`deliver`: sends messages to the subscribers of this member, and to the other groups."""
+    """broadcast: is told which notifications messages must not overtake. publish: sends messages to all members."""
+
+    def __init__(self, member: Member, broadcast: Broadcast, publish: Callable[[list[Message]], None]) -> None:
         self._member = member
-        self._deliver = deliver
+        self._broadcast = broadcast
+        self._publish = publish
         self._names: set[tuple[NameKind, bytes]] = set()
         """The channels and patterns of this member's subscribers that such messages can reach."""
 
@@ -51,7 +56,10 @@ class KeyEvents:
         """Letter of the setting -> how many of these names it concerns."""
 
         self._reported = ""
-        self._missed: list[Message] = []
+        self._has_led = False
+        """Whether this member leads one of several groups, or has done so and its last entries are not applied."""
+
+        self.missed: list[Message] = []
 
     def on_audience_changed(self, kind: NameKind, name: bytes, has_clients: bool) -> None:
         """Clients of this member have subscribed to a name, or have ended their subscriptions."""
@@ -69,12 +77,31 @@ class KeyEvents:
     def look(self) -> None:
         """Tell the machine which events to publish. Called when the setting, the leader or the groups have changed."""
         replica = self._member.replica
-        wanted = self._member.settings.redis.notify_keyspace_events
-        if not (replica.leads and replica.groups.are_several):
-            wanted = self._subscribed(wanted)
+        flags = self._member.settings.redis.notify_keyspace_events
+        subscribed = self._subscribed(flags)
+        self._broadcast.follows_writes = concerns_commands(flags)
+        self._broadcast.hears_writes = concerns_commands(subscribed)
+        self._has_led = replica.groups.are_several and (
+            replica.leads or (self._has_led and replica.status().proposals_waiting > 0)
+        )
+        wanted = flags if self._has_led else subscribed
+        if MISSING in flags:
+            wanted += "".join(letter for letter in flags if letter in "KE" + MISSING and letter not in wanted)
         if wanted != self._reported:
             self._reported = wanted
             self._member.replica.machine_view.report_events(wanted, self._on_miss)
+
+    def on_tick(self) -> None:
+        if self._has_led and not self._member.replica.leads:
+            self.look()
+
+    @property
+    def foreign(self) -> dict[int, int]:
+        """Each member of another group, with or without a link -> its group."""
+        groups = self._member.replica.groups
+        listed = {} if groups.table is None else groups.table.groups
+        members = {member: number for number, group in listed.items() for member in group.addresses}
+        return {member: number for member, number in {**members, **groups.foreign}.items() if number != groups.number}
 
     def _subscribed(self, flags: str) -> str:
         """Return the flags without those letters whose messages would reach no subscriber of this member."""
@@ -84,26 +111,27 @@ class KeyEvents:
     def for_other_groups(self, publications: list[Publication]) -> Iterator[tuple[list[int], list[Publication]]]:
         """Yield members of other groups, and what they get. Cluster clients subscribe to the events of database 0 at
         every master, so only the shard that answers them for this one gets these."""
-        groups = self._member.replica.groups
+        groups, foreign = self._member.replica.groups, self.foreign
         if self._member.settings.client.routing != "redirect":
-            yield list(groups.foreign), publications
+            yield list(foreign), publications
             return
         others = [each for each in publications if not each.channel.startswith(_OF_DATABASE_0)]
-        for number in set(groups.foreign.values()):
+        for number in set(foreign.values()):
             is_covering = groups.number in groups.owner_of(0).covered_by(number)
             if wanted := publications if is_covering else others:
-                yield [member for member, group in groups.foreign.items() if group == number], wanted
+                yield [member for member, group in foreign.items() if group == number], wanted
 
     def _on_miss(self, channel: bytes, message: bytes) -> None:
         """A read has not found its key. Reads are no part of an entry, so there is no event of the group."""
-        if not self._missed:
+        if not self.missed:
             self._member.event_loop.call_soon(self)
-        self._missed.append((channel, message, False))
+        self.missed.append((channel, message, False))
 
     def go_on(self) -> None:
-        """Send the messages about missing keys. The event loop calls this in its next pass."""
-        messages, self._missed = self._missed, []
-        self._deliver(messages)
+        """Send the messages about missing keys: in the next pass of the event loop, or before a later message."""
+        messages, self.missed = self.missed, []
+        if messages:
+            self._publish(messages)
 
 
 def letters_for(kind: NameKind, name: bytes) -> str:
