@@ -102,6 +102,9 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     workloads: tuple[str, ...] = ()
     """With two to four groups: the names of clients that check one feature each (workloads/)."""
 
+    has_subscribers: bool = False
+    """Members have the Pub/Sub part of the front end, with publishers and subscribers (subscribers.py)."""
+
     prefixes: tuple[str, ...] = ()
     """Those that the operator places in the database of the workloads."""
 
@@ -246,6 +249,9 @@ FOLLOWER_COMMIT_SEEDS = range(5_000_000, 6_000_000)
 REPLACEMENT_SEEDS = range(6_000_000, 7_000_000)
 """In most of these, members get new processes, and the old ones return."""
 
+SUBSCRIBER_SEEDS = range(8_000_000, 9_000_000)
+"""Each of these has Pub/Sub. A quarter has two groups."""
+
 EARLY_SNAPSHOT_SEEDS = range(80, 90)
 """From AUTO_SEEDS_FROM on: the values of seed % 100 whose members have no thresholds, and take early snapshots."""
 
@@ -274,6 +280,8 @@ def with_early_snapshots(scenario: Scenario) -> Scenario:
 def _draw_kind_of_run(seed: int, groups: int) -> Scenario:
     if seed in WORKLOAD_SEEDS and groups in (0, 2, 3, 4):
         return _draw_with_workloads(seed, groups)
+    if seed in SUBSCRIBER_SEEDS:
+        return _draw_with_subscribers(seed, groups or (2 if seed % 4 == 3 else 1))
     groups = groups or (GROUPS_BY_SEED.get(seed % 16, 1) if seed >= AUTO_SEEDS_FROM else 1)
     scenario = _draw_scenario(seed) if groups == 1 else _with_groups(_draw_scenario(seed), groups)
     if seed in BACKLOG_SEEDS:
@@ -286,6 +294,37 @@ def _draw_kind_of_run(seed: int, groups: int) -> Scenario:
         return scenario
     faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"} | AUTO_FAULTS
     return msgspec.structs.replace(scenario, spares=0, faults=faults, duration_ms=max(scenario.duration_ms, 5000))
+
+
+def _draw_with_subscribers(seed: int, groups: int) -> Scenario:
+    """Publishers take the place of most other clients. Some runs have no crashes or snapshots, which excuse losses.
+    Some are longer than messages wait for a link."""
+    random = Random(f"subscribers/scenario/{seed}")
+    scenario = _draw_scenario(seed) if groups == 1 else _with_groups(_draw_scenario(seed), groups)
+    faults = {name: weight for name, weight in scenario.faults.items() if name != "change_members"}
+    replica = msgspec.structs.replace(scenario.replica, forwards=True, frame_bytes_max=GroupSettings().frame_bytes_max)
+    if random.random() < 0.4:
+        faults = {"partition": 1, "isolate_leader": 1, "one_way": 1, "pause": 1, "transfer_leader": 1}
+        replica = msgspec.structs.replace(replica, snapshots=SnapshotSettings())
+    is_long = random.random() < 0.2
+    return msgspec.structs.replace(
+        scenario,
+        has_subscribers=True,
+        machine="redis",
+        replica=replica,
+        spares=0,
+        faults=faults | {"break_link": 3},
+        duration_ms=14_000 if is_long else 3000,
+        fault_interval_ms=(1000, 4000) if is_long else scenario.fault_interval_ms,
+        think_us=(10_000, 200_000) if is_long else (1000, 40_000),
+        clients=1,
+        session_clients=0,
+        transaction_clients=0,
+        waiting_clients=0,
+        pipeline_clients=0,
+        bank_clients=0,
+        has_data_client=False,
+    )
 
 
 def _with_backlogs(scenario: Scenario) -> Scenario:

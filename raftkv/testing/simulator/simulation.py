@@ -52,6 +52,7 @@ from raftkv.testing.simulator.scenario import AUTO_FAULTS, Scenario, draw_scenar
 from raftkv.testing.simulator.schedule import Schedule
 from raftkv.testing.simulator.session_clients import SessionClients
 from raftkv.testing.simulator.speculating_clients import SpeculatingClients
+from raftkv.testing.simulator.subscribers import Subscribers
 from raftkv.testing.simulator.transaction_clients import TransactionClients
 from raftkv.testing.simulator.verdict import LASTING_MS, VerdictCheck
 from raftkv.testing.simulator.waiting_clients import JobClients
@@ -135,6 +136,10 @@ class Simulation:
         self.follower_commits = FollowerCommits(self.clients, self.network, faults)
         for group in self.groups.values():
             group.observers.append(self.follower_commits)
+        self.subscribers = Subscribers(self.clients, self.network) if scenario.has_subscribers else None
+        if self.subscribers is not None:
+            for group in self.groups.values():
+                group.observers.append(self.subscribers)
         if scenario.groups > 1:
             for group in self.groups.values():
                 group.observers += (self.between, self.across, self._moved_keys)
@@ -227,6 +232,8 @@ class Simulation:
                     special.start()
             for workload in self.workloads:
                 workload.start()
+            if self.subscribers is not None:
+                self.subscribers.start()
             for faults in self._all_faults:
                 faults.start()
             self.run_for(self.scenario.duration_ms)
@@ -237,6 +244,8 @@ class Simulation:
             if self.scenario.lasting_fault:
                 self._run_lasting_fault()
             self._verify_workloads()
+            if self.subscribers is not None:
+                self.subscribers.check(self.run_for)
             self.converge()
             if self.waiting_clients.operations:
                 within_ms = self.scenario.converge_ms_max
