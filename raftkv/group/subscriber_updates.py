@@ -8,17 +8,24 @@ the two tables. So an election logs only what has changed, too.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 from typing import Final
 
 from raftkv.commands.command import WRITE
 from raftkv.group.part import ReplicaContext
-from raftkv.group.request import INTERNAL, NOBODY, Request, join
+from raftkv.group.request import INTERNAL, ErrorResponder, Request, join
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.machine.internal_commands import SubscriberCount, subscribers_command
-from raftkv.machine.subscribers import SubscriberCounting
+from raftkv.machine.subscribers import SubscriberCounting, SubscriberUpdate, subscribers_command
 
 COUNT_BYTES: Final = 12
 """The most that a count takes in the log, beside its name."""
+
+
+class _Unrepeated(ErrorResponder):
+    remote = True  # so that an update in a lost entry is not tried again: the next leader logs its own counts
+
+
+_RESPONDER: Final = _Unrepeated(lambda _: None)
 
 
 class SubscriberUpdates:
@@ -35,7 +42,7 @@ class SubscriberUpdates:
     def are_due(self) -> bool:
         """Whether the tables may differ, once the entries in flight are applied. Hot."""
         if self._term == self._group.node.term:
-            return bool(self._live.changed)
+            return any(self._live.changed or ())
         return any(self._live.of) or any(self._counting.replicated.of)
 
     def take(self, requests: list[Request], in_flight: Iterable[list[list[bytes]]]) -> list[Request]:
@@ -43,14 +50,12 @@ class SubscriberUpdates:
         group, live = self._group, self._live
         if group.state.system_machine.version < self._counting.since or not self._may_count(requests, in_flight):
             return []
-        if self._term == group.node.term:
-            counts = [(kind, name, live.of[kind].get(name, 0)) for kind, name in live.changed or ()]
-        else:
-            counts = live.differences(self._counting.replicated)
-        self._term, live.changed = group.node.term, {}
-        commands = map(subscribers_command, _parts(counts, group.settings.entry_bytes_max))
+        updates = live.changes() if self._term == group.node.term else live.differences(self._counting.replicated)
+        self._term, live.changed = group.node.term, [{} for _ in live.of]
+        bytes_max, now_ms = group.settings.entry_bytes_max, group.node.now_ms
+        commands = (subscribers_command(part) for each in updates for part in _parts(each, bytes_max))
         return [
-            Request(WRITE, [argv], IN_DATABASE_0, len(argv[1]), NOBODY, INTERNAL, clients=0, since_ms=group.node.now_ms)
+            Request(WRITE, [argv], IN_DATABASE_0, len(argv[1]), _RESPONDER, INTERNAL, clients=0, since_ms=now_ms)
             for argv in commands
         ]
 
@@ -64,10 +69,11 @@ class SubscriberUpdates:
         return True
 
 
-def _parts(counts: list[SubscriberCount], bytes_max: int) -> Iterator[list[SubscriberCount]]:
-    start = size_bytes = 0
-    for stop, (_, name, _) in enumerate(counts, 1):
-        size_bytes += len(name) + COUNT_BYTES
-        if size_bytes >= bytes_max or stop == len(counts):
-            yield counts[start:stop]
-            start, size_bytes = stop, 0
+def _parts(update: SubscriberUpdate, bytes_max: int) -> Iterator[SubscriberUpdate]:
+    """Split by the longest name, which is quick. The front end limits its length."""
+    longest = max(map(len, chain(update.counts, update.ended)), default=0)
+    names_max, counts = max(1, bytes_max // (longest + COUNT_BYTES)), iter(update.counts.items())
+    while part := dict(islice(counts, names_max)):
+        yield SubscriberUpdate(update.kind, part, [])
+    for start in range(0, len(update.ended), names_max):
+        yield SubscriberUpdate(update.kind, {}, update.ended[start : start + names_max])

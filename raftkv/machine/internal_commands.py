@@ -7,7 +7,7 @@ internal command from the queued ones. Those that contain other commands are mad
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 
@@ -244,16 +244,7 @@ def evict_command(keys: dict[int, list[bytes]], *, only_expiring: bool) -> list[
 
 
 SUBSCRIBERS: Final = b"SUBSCRIBERS"
-
-SubscriberCount = tuple[Annotated[int, msgspec.Meta(ge=0, le=2)], bytes, Annotated[int, msgspec.Meta(ge=0)]]
-"""(`NameKind`, channel or pattern, number of its subscribers)"""
-
-decode_subscribers: Final = msgspec.msgpack.Decoder(list[SubscriberCount]).decode
-
-
-def subscribers_command(counts: list[SubscriberCount]) -> list[bytes]:
-    """Make the internal command that sets replicated subscriber counts (`subscribers.py`). Its reply is OK."""
-    return [SUBSCRIBERS, _encode(counts)]
+"""Sets replicated subscriber counts (`subscribers.py`)."""
 
 
 GROUPS: Final = b"RAFT.GROUPS"

@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from typing import Final, Protocol
+from itertools import filterfalse
+from typing import Annotated, Final, Protocol
+
+import msgspec
 
 from raftkv.commands.pattern_index import PatternIndex
-from raftkv.machine.internal_commands import SubscriberCount
+from raftkv.machine.internal_commands import SUBSCRIBERS
 
 
 class NameKind(enum.IntEnum):
@@ -23,15 +26,33 @@ class NameKind(enum.IntEnum):
     SHARD_CHANNEL = 2
 
 
-_CHANNEL: Final = NameKind.CHANNEL.value
 _PATTERN: Final = NameKind.PATTERN.value
+
+
+class SubscriberUpdate(msgspec.Struct, array_like=True):
+    """The argument of the internal command SUBSCRIBERS.
+
+    kind: a `NameKind`. counts: name -> the number of its subscribers. ended: the names that have none left.
+    """
+
+    kind: Annotated[int, msgspec.Meta(ge=0, le=2)]
+    counts: dict[bytes, Annotated[int, msgspec.Meta(ge=1)]]
+    ended: list[bytes]
+
+
+decode_subscribers: Final = msgspec.msgpack.Decoder(SubscriberUpdate).decode
+
+
+def subscribers_command(update: SubscriberUpdate) -> list[bytes]:
+    """Make the internal command that sets replicated subscriber counts. Its reply is OK."""
+    return [SUBSCRIBERS, msgspec.msgpack.encode(update)]
 
 
 class SubscriberTable:
     """Subscriber counts by name.
 
     of: kind -> name -> its count, which is never 0.
-    changed: (kind, name) -> its count before it changed, unless it has that count again. None: changes are not noted.
+    changed: kind -> name -> its count before `set`, unless it has that count again. None: changes are not noted.
     """
 
     __slots__ = ("changed", "of", "patterns")
@@ -39,7 +60,7 @@ class SubscriberTable:
     def __init__(self) -> None:
         self.of: list[dict[bytes, int]] = [{} for _ in NameKind]
         self.patterns = PatternIndex()
-        self.changed: dict[tuple[int, bytes], int] | None = None
+        self.changed: list[dict[bytes, int]] | None = None
 
     def set(self, kind: int, name: bytes, count: int) -> None:
         counts = self.of[kind]
@@ -54,27 +75,37 @@ class SubscriberTable:
             self.patterns.add(name)
         elif kind == _PATTERN and not count:
             self.patterns.remove(name)
-        if self.changed is not None and self.changed.setdefault((kind, name), before) == count:
-            del self.changed[kind, name]
+        if self.changed is not None and self.changed[kind].setdefault(name, before) == count:
+            del self.changed[kind][name]
 
-    def update(self, counts: Iterable[SubscriberCount]) -> None:
-        for kind, name, count in counts:
-            self.set(kind, name, count)
+    def update(self, update: SubscriberUpdate) -> None:
+        """Change the replicated table. Clients wait for this after an election, so channels do not take `set`."""
+        if update.kind == _PATTERN:
+            for name, count in (update.counts | dict.fromkeys(update.ended, 0)).items():
+                self.set(_PATTERN, name, count)
+            return
+        counts = self.of[update.kind]
+        counts.update(update.counts)
+        for name in update.ended:
+            counts.pop(name, None)
 
-    def receivers(self, kind: int, channel: bytes) -> int:
-        """Return the reply to PUBLISH or SPUBLISH: a client counts once for the channel, and once for each pattern."""
-        count, of_patterns = self.of[kind].get(channel, 0), self.of[_PATTERN]
-        if kind == _CHANNEL and of_patterns:
-            count += sum(of_patterns[pattern] for pattern in self.patterns.matching(channel))
-        return count
-
-    def differences(self, older: SubscriberTable) -> list[SubscriberCount]:
-        """Return the update that makes `older` equal to this table."""
-        found: list[SubscriberCount] = []
+    def differences(self, older: SubscriberTable) -> list[SubscriberUpdate]:
+        """Return the updates that make `older` equal to this table."""
+        updates = []
         for kind, (counts, before) in enumerate(zip(self.of, older.of, strict=True)):
-            found += [(kind, name, 0) for name in before if name not in counts]
-            found += [(kind, name, count) for name, count in counts.items() if before.get(name) != count]
-        return found
+            changed = dict(filterfalse(before.items().__contains__, counts.items()))
+            updates.append(SubscriberUpdate(kind, changed, [*filterfalse(counts.__contains__, before)]))
+        return updates
+
+    def changes(self) -> list[SubscriberUpdate]:
+        """Return the updates for the names in `changed`."""
+        updates = []
+        for kind, names in enumerate(self.changed or ()):
+            if names:
+                counts = self.of[kind]
+                changed = {name: counts[name] for name in names if name in counts}
+                updates.append(SubscriberUpdate(kind, changed, [name for name in names if name not in counts]))
+        return updates
 
 
 class SubscriberCounting(Protocol):

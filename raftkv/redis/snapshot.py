@@ -53,7 +53,7 @@ import msgspec
 
 from raftkv.errors import BrokenInvariant, ConfigError, StorageCorrupt
 from raftkv.machine.digests import hash_number, new_hash, part_hash
-from raftkv.machine.subscribers import NameKind
+from raftkv.machine.subscribers import NameKind, SubscriberUpdate
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogEntries
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.deliveries import Delivery
@@ -526,7 +526,7 @@ class _Reader:
         elif isinstance(record, ScriptTime):
             self._space.script_time_us = record.time_us
         elif isinstance(record, StoredSubscribers):
-            self._space.subscribers.update((record.kind, *each) for each in record.counts.items())
+            self._space.subscribers.update(SubscriberUpdate(record.kind, record.counts, []))
         elif isinstance(record, WatchedKeys):
             self._watched += record.entries
         elif isinstance(record, Delivery):

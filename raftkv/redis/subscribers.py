@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, lru_cache
 from itertools import chain
+from operator import itemgetter
 from typing import Final
 
 import msgspec
@@ -17,8 +18,8 @@ import msgspec
 from raftkv.commands.command import WRITE, Command
 from raftkv.commands.replies import OK, Reply
 from raftkv.machine.envelope import queued_in, unwrap
-from raftkv.machine.internal_commands import ADD_LIBRARIES, MALFORMED, decode_subscribers
-from raftkv.machine.subscribers import SubscriberTable
+from raftkv.machine.internal_commands import ADD_LIBRARIES, MALFORMED
+from raftkv.machine.subscribers import SubscriberTable, decode_subscribers
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.script_store import EVALED_MAX, SCRIPT_BYTES_MAX
 from raftkv.redis.engine.versions import SUBSCRIBER_COUNTS_SINCE
@@ -26,6 +27,8 @@ from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.loading import command_names
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.scripting.called_commands import called_commands
+
+_name_of: Final = itemgetter(0)
 
 _COUNTING: Final = frozenset({b"publish", b"spublish", b"pubsub"})
 
@@ -67,6 +70,8 @@ class KeyspaceSubscribers:
 
     def may_count(self, commands: list[list[bytes]], in_flight: Iterable[list[list[bytes]]]) -> bool:
         """Hot while subscriptions have changed, and no command counts them."""
+        if _harmless_names().issuperset(map(_name_of, filter(None, commands))):
+            return False
         suspects = _suspects_in(commands)
         if any(map(self._may_count, suspects)):
             return True

@@ -12,8 +12,8 @@ import pytest
 import raftkv
 from raftkv.commands.replies import OK, Error
 from raftkv.group.state import commands_of
-from raftkv.machine.internal_commands import MALFORMED, SUBSCRIBERS, decode_subscribers, subscribers_command
-from raftkv.machine.subscribers import NameKind
+from raftkv.machine.internal_commands import MALFORMED, SUBSCRIBERS
+from raftkv.machine.subscribers import NameKind, SubscriberUpdate, decode_subscribers, subscribers_command
 from raftkv.migration.exporting import export
 from raftkv.redis.snapshot import StoredSubscribers, records_in
 from tests.redis_machine.casework import MachineClient
@@ -63,10 +63,11 @@ def subscriber(cluster, at, line="SUBSCRIBE c"):
 
 
 def updates(cluster, member=1):
-    """Return the counts of each SUBSCRIBERS in the log."""
+    """Return the counts of each SUBSCRIBERS in the log, by name."""
     entries = cluster.stores[member].read(1, cluster.replicas[member].applied, bytes_max=1 << 30)
     commands = [argv for batch in map(commands_of, entries) if batch for argv in batch.commands]
-    return [decode_subscribers(argv[1]) for argv in commands if argv[0] == SUBSCRIBERS]
+    found = [decode_subscribers(argv[1]) for argv in commands if argv[0] == SUBSCRIBERS]
+    return [each.counts | dict.fromkeys(each.ended, 0) for each in found]
 
 
 def assert_same_state(cluster, *members):
@@ -171,7 +172,7 @@ def test_only_counts_that_have_changed_enter_the_log(three):
         assert call(client, f"{COUNT} a") == 1
     listener.send([b"SUBSCRIBE", b"d"])
     call(client, f"{COUNT} a")
-    assert updates(three) == [[(0, b"c", 1)], [(0, b"d", 1)]]
+    assert updates(three) == [{b"c": 1}, {b"d": 1}]
     assert b"subscribers" not in call(client, "INFO commandstats")
 
 
@@ -184,7 +185,22 @@ def test_a_new_leader_logs_only_the_difference(three):
     three.advance(300)
     assert three.replicas[2].leads
     assert call(client, f"{COUNT} a") == 1
-    assert sorted(updates(three, 2)[-1]) == [(0, b"c", 1), (0, b"leaves", 0)]
+    assert updates(three, 2)[1:] == [{b"leaves": 0}, {b"c": 1}]
+
+
+@pytest.mark.slow
+def test_an_update_in_a_lost_entry_is_not_repeated(three):
+    subscriber(three, 2)
+    client = three.connect()
+    three.cut_off = {1}
+    client.send(words_of(f"{COUNT} a"))
+    assert three.replicas[1].node.log.last_index > three.replicas[2].node.log.last_index
+    while not (three.replicas[2].leads or three.replicas[3].leads):
+        three.advance(50)
+    subscriber(three, 3)
+    three.cut_off_only(set())
+    assert client.wait() == 2
+    assert updates(three) == [{b"c": 2}]
 
 
 def test_a_large_update_takes_several_entries(make_cluster):
@@ -271,19 +287,24 @@ def test_in_redirect_mode_scripts_count_the_subscribers_of_all_members(make_clus
         assert call(client, f"{COUNT} {key}") == call(client, "PUBLISH c m") == 2
 
 
-def machine_with(*counts):
+def updating(kind, counts, ended=()):
+    return subscribers_command(SubscriberUpdate(kind, counts, [*ended]))
+
+
+def machine_with(counts):
+    """The names are channels, patterns and shard channels."""
     client = MachineClient()
-    assert client.call(*subscribers_command([*counts])) == OK
+    assert [client.call(*updating(kind, counts)) for kind in NameKind] == [OK] * 3
     return client
 
 
 def test_snapshots_have_the_counts_of_their_beginning_and_exports_have_none(tmp_path):
-    client = machine_with(*((number % 3, b"%d*" % number, 1) for number in range(2000)))
+    client = machine_with({b"%d*" % number: 1 for number in range(700)})
     client.call(b"SET", b"a", b"1")
     assert export(backup_of(client, tmp_path / "backup"), io.BytesIO(), lambda _: None) == 1
     before, slices = (client.machine.state_hash(), sum(client.machine.digests())), client.machine.snapshot()
     first = next(slices)
-    client.call(*subscribers_command([(0, b"0*", 0), (1, b"*", 5)]))
+    client.call(*updating(NameKind.PATTERN, {b"*": 5}, [b"0*"]))
     restored = MachineClient()
     restored.machine.restore(iter([first, *slices]))
     assert (restored.machine.state_hash(), sum(restored.machine.digests())) == before
@@ -291,23 +312,23 @@ def test_snapshots_have_the_counts_of_their_beginning_and_exports_have_none(tmp_
 
 
 def test_the_counts_are_part_of_the_digests():
-    first, second = (machine_with((0, b"c", count)).machine for count in (1, 2))
+    first, second = (machine_with({b"c": count}).machine for count in (1, 2))
     assert first.state_hash() != second.state_hash()
     assert sum(first.digests()) != sum(second.digests())
 
 
 def test_a_malformed_update_changes_nothing(cluster):
     client = MachineClient()
-    assert client.call(SUBSCRIBERS, msgspec.msgpack.encode([(0, b"c", 1), (3, b"c", 1)])) == MALFORMED
+    assert client.call(SUBSCRIBERS, msgspec.msgpack.encode([0, {b"c": 1, b"d": 0}, []])) == MALFORMED
     assert not any(client.machine.keyspace.subscribers.of)
-    assert says(cluster.connect().call(*subscribers_command([])), "unknown command")
+    assert says(cluster.connect().call(*updating(0, {})), "unknown command")
 
 
 @pytest.mark.slow
 def test_a_script_pays_only_for_the_patterns_that_could_match():
     flood = b"for i = 1, 500 do redis.call('PUBLISH', 'user:7:' .. i, 'm') end return 1"
-    client = machine_with(*((1, b"user:%d:*" % number, 1) for number in range(1000)))
+    client = machine_with({b"user:%d:*" % number: 1 for number in range(1000)})
     client.call(*words_of("CONFIGURE script_steps_max 100000"))
     assert client.call(b"EVAL", flood, b"0") == 1
-    client.call(*subscribers_command([(1, b"*:%d" % number, 1) for number in range(1000)]))
+    client.call(*updating(NameKind.PATTERN, {b"*:%d" % number: 1 for number in range(1000)}))
     assert isinstance(client.call(b"EVAL", flood, b"0"), Error)

@@ -31,11 +31,16 @@ def _table(db: Database) -> SubscriberTable:
 
 
 def receivers(db: Database, channel: bytes, *, to_shard: bool) -> int:
-    """Return the reply to PUBLISH or SPUBLISH. Raises Refused, so call this before the message is published."""
+    """Return the reply to PUBLISH or SPUBLISH: a client counts once for the channel, and once for each pattern. Raises
+    Refused, so call this before the message is published. Hot."""
     table = _table(db)
-    if table.of[_PATTERN] and not to_shard:
-        db.keyspace.budget.spend(table.patterns.cost(channel))
-    return table.receivers(_SHARD_CHANNEL if to_shard else _CHANNEL, channel)
+    channels, patterns, shard_channels = table.of
+    if to_shard:
+        return shard_channels.get(channel, 0)
+    if not patterns:
+        return channels.get(channel, 0)
+    db.keyspace.budget.spend(table.patterns.cost(channel))
+    return channels.get(channel, 0) + sum(map(patterns.__getitem__, table.patterns.matching(channel)))
 
 
 def _channels(kind: NameKind, db: Database, argv: list[bytes]) -> Reply:

@@ -79,7 +79,8 @@ class PublisherWorkload(Workload):
     def on_start(self, member: SimulatedMember) -> None:
         if member.replica is not None and (counting := member.replica.machine.inspection_part.subscribers):
             live = counting.live
-            live.update((*key, number) for key, number in self._subscribers.items())
+            for (kind, name), number in self._subscribers.items():
+                live.set(kind, name, number)
             live.set(NameKind.CHANNEL, b"disputed", member.id)
 
     @property
