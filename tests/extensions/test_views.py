@@ -292,7 +292,7 @@ def test_calls_and_running_queries_follow_the_permissions(cluster):
 
 
 def test_a_pause_of_writes_stops_procedures_that_write(cluster):
-    client = cluster.connect()
+    client = cluster.open_all().connect()
     assert client.pipeline("CLIENT PAUSE 9000 WRITE", FIND) == [OK, [b"u:1"]]
     begin(cluster, client, "LOOKUP.DROP u:")
 
