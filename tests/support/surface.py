@@ -49,8 +49,8 @@ PUBLIC_MEMBERS = {
     " name version commands replicated_options state_hash digests snapshot restore has_incremental_snapshots"
     " run_effect deadline_ms waiting_part changes_part may_grow checks_memory checks_memory_since evictor info",
     "Context": "index term time_ms date_ms members databases session version waiters memory_is_full"
-    " has_automatic_limit wants_replies date random uuid4 add_effect record_change publish contain serve still_waiting"
-    " removed note_change",
+    " has_automatic_limit wants_replies date seed random uuid4 add_effect record_change publish contain serve"
+    " still_waiting removed note_change",
     "Command": "name arity kind handler flags keys since group summary complexity categories arguments subcommands"
     " version new_options later_options wait_ms check_arguments takes chosen",
     "Changes": "reports_changes report_changes report_events",
