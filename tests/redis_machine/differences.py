@@ -126,9 +126,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "OBJECT IDLETIME, OBJECT FREQ",
-        "IDLETIME is always 0 without an LRU `maxmemory-policy`. Reads on other members count after a second. Two "
-        "keys occasionally share a counter, and a restart resets the statistics. Scripts get the replies that apply "
-        "without an LRU or LFU policy",
+        "IDLETIME is an error without an LRU `maxmemory-policy`, and both are errors in scripts. Reads on other "
+        "members count after a second. Two keys occasionally share a counter, and a restart resets the statistics",
         "access statistics are local to each member, and kept only if the policy needs them",
     ),
     KeyDifference(

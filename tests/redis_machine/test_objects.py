@@ -10,14 +10,16 @@ import pytest
 from raftkv.commands.replies import OK, Error
 from raftkv.machine.internal_commands import configure_command
 from raftkv.redis.engine.thresholds import Thresholds
+from raftkv.redis.engine.versions import UNKNOWN_IDLE_TIME_SINCE
+from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.casework import (
     NOT_INTEGER,
     SYNTAX,
     Case,
     MachineClient,
-    Near,
     arity,
     cases,
+    context,
     error,
     run_on_machine,
 )
@@ -78,7 +80,6 @@ CASES = cases(
         ],
         "access": [
             ("SET a x", OK),
-            ("OBJECT IDLETIME a", Near(1, slack=1)),  # Redis's clock may just have reached the next second
             ("OBJECT IDLETIME missing", None),
             ("OBJECT FREQ a", NOT_TRACKED),
             ("OBJECT FREQ missing", None),
@@ -112,10 +113,21 @@ def test_case(case: Case) -> None:
     run_on_machine(case)
 
 
-def test_a_new_key_has_no_idle_time() -> None:
+IDLE_TIME_IN_SCRIPT = [b"EVAL", b"return redis.pcall('OBJECT', 'IDLETIME', 'a')", b"0"]
+
+
+@pytest.mark.parametrize("argv", [[b"OBJECT", b"IDLETIME", b"a"], IDLE_TIME_IN_SCRIPT])
+def test_an_unknown_idle_time_is_an_error(argv) -> None:
     client = MachineClient()
     client.call(b"SET", b"a", b"x")
-    assert client.call(b"OBJECT", b"IDLETIME", b"a") == 0
+    client.advance(10_000)
+    assert client.call(*argv).text.startswith("ERR idle time not tracked")
+
+
+def test_older_entries_take_an_unknown_idle_time_for_0() -> None:
+    entry = context(1)
+    entry.version = UNKNOWN_IDLE_TIME_SINCE - 1
+    assert RedisMachine().handle_write(entry, [[b"SET", b"a", b"x"], IDLE_TIME_IN_SCRIPT]) == [OK, 0]
 
 
 def test_help_names_each_subcommand() -> None:

@@ -15,6 +15,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.key_use import KeyUse, LastUses, UseCounts
+from raftkv.redis.engine.versions import UNKNOWN_IDLE_TIME_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer, option_pairs
 
@@ -38,6 +39,9 @@ _FREQUENCY_NOT_TRACKED: Final = Error(
 )
 _IDLE_TIME_NOT_TRACKED: Final = Error(
     f"ERR An LFU maxmemory policy is selected, idle time not tracked. {_AFTER_A_SWITCH}"
+)
+_IDLE_TIME_UNKNOWN: Final = Error(
+    "ERR idle time not tracked. Select an LRU maxmemory-policy, and send OBJECT IDLETIME outside of scripts"
 )
 
 
@@ -79,13 +83,15 @@ def _known_use(db: Database) -> KeyUse | None:
 
 @command("object|idletime", 3, "readonly", keys="RO at 2")
 def idletime(db: Database, argv: list[bytes]) -> Reply:
-    """The seconds since the last use that this member knows of. Always 0 unless the eviction policy asks for it."""
+    """The seconds since the last use that this member knows of."""
     use = _known_use(db)
     if db.peek_stored(argv[2]) is None:
         return None
     if isinstance(use, UseCounts):
         return _IDLE_TIME_NOT_TRACKED
-    return use.idle_ms(argv[2], db.keyspace.clock_ms) // 1000 if isinstance(use, LastUses) else 0
+    if isinstance(use, LastUses):
+        return use.idle_ms(argv[2], db.keyspace.clock_ms) // 1000
+    return 0 if db.keyspace.is_before(UNKNOWN_IDLE_TIME_SINCE) else _IDLE_TIME_UNKNOWN
 
 
 @command("object|freq", 3, "readonly", keys="RO at 2")
@@ -120,7 +126,7 @@ _OBJECT_HELP: Final = (
     "FREQ <key>",
     "    Return how often the key is used, on a logarithmic scale. Needs an LFU maxmemory-policy.",
     "IDLETIME <key>",
-    "    Return the seconds since the key was last used. Always 0 without an LRU maxmemory-policy.",
+    "    Return the seconds since the key was last used. Needs an LRU maxmemory-policy.",
     "REFCOUNT <key>",
     "    Return the number of references to the value: 1, except for small integers.",
 )
