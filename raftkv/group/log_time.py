@@ -24,8 +24,9 @@ tell how long the members were down. Only then can a wrong wall clock break the 
 
 The *wall-clock time* (`date_ms` in code) is Unix time, as right as the members' clocks are together (`clocks.py`). It
 serves EXPIREAT, EXPIRETIME, and everything that people read. In an entry, it is the running time plus a fixed
-difference, which the leader changes only if it is wrong by more than DATE_ERROR_MS_MAX. So a client that gives a
-deadline as Unix time reads exactly the same one back.
+difference, which the leader changes only if it is wrong by more than DATE_ERROR_MS_MAX. So a running time that is shown
+as a date stays the same across elections. Each entry also has the remaining error, its *lag*, which is added wherever
+the present is meant.
 
 Keys expire by the time of entries alone. If the running time has passed the machine's next deadline, the leader first
 commits an empty batch with the new time, and then answers the reads that may show such a key. Otherwise a client could
@@ -216,6 +217,7 @@ class LogTime:
         self._told_deadline_ms = None  # the entry with this deadline may be lost
         self.proposed_ms = 0  # so may the entries that it proposed when it led before
         self.date_ahead_ms = self.applied_date_ahead_ms
+        self.date_lag_ms = self.applied_date_lag_ms
         self.correct_date(wall_ahead_ms)
         return floor(ahead_ms - proven_ms) if self.applied_ms else 0
 
@@ -225,9 +227,17 @@ class LogTime:
         """The best wall-clock time that this leader knows is `wall_ahead_ms` ahead of its monotonic clock. Use it for
         new entries, if their wall-clock time would be too wrong otherwise."""
         right_ms = wall_ahead_ms - floor(self._bound.ahead_ms)
+        if right_ms + ROUNDING_MS == self.date_ahead_ms + self.date_lag_ms - ROUNDING_MS:
+            return  # rounding alone must not set the present back
         if abs(right_ms - self.date_ahead_ms) > DATE_ERROR_MS_MAX:
             self.date_ahead_ms = right_ms
         self.date_lag_ms = right_ms - self.date_ahead_ms + ROUNDING_MS
+
+    @property
+    def is_date_outdated(self) -> bool:
+        """Whether the last applied entry gives another present than this leader's clock."""
+        applied_ms = self.applied_date_ahead_ms + self.applied_date_lag_ms
+        return self.applied_ms > 0 and abs(self.date_ahead_ms + self.date_lag_ms - applied_ms) > ROUNDING_MS
 
     def stamp(self) -> int:
         """Return the running time for an entry that is proposed now."""

@@ -25,7 +25,7 @@ from raftkv.group.guards import Guards
 from raftkv.group.part import ReplicaContext
 from raftkv.group.request import INTERNAL, OwnResponder, Request, answer, join
 from raftkv.group.system.stored_replies import is_longer
-from raftkv.machine.interface import IN_DATABASE_0, ReadContext
+from raftkv.machine.interface import IN_DATABASE_0
 
 _ENCODED_GROWTH_MAX: Final = 32
 """A number in an array counts 1 for `is_longer`, and takes up to this many bytes in RESP."""
@@ -71,7 +71,7 @@ class SpeculativeReads:
     def _read(self, requests: list[Request]) -> list[Reply] | None:
         state, meter = self._state, self._state.meter
         commands, databases = join(requests)
-        context = ReadContext(state.time.now_ms, databases, state.time.applied_date_ahead_ms, state.applied)
+        context = state.read_context(databases)
         replies = None
         mark = meter.begin()
         with meter.contained("speculative read"):

@@ -28,6 +28,7 @@ class Pin(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     time_ms: int
     date_ahead_ms: int
+    date_lag_ms: int
     script_time_us: int
     seed: int
 

@@ -51,7 +51,9 @@ def _read(machine: StateMachine, meter: Meter, context: Context, position: int, 
     if not context.wants_replies:
         return None
     databases = {0: context.databases[position]} if position in context.databases else {}
-    reading = ReadContext(context.time_ms, databases, context.date_ms - context.time_ms, context.index)
+    reading = ReadContext(
+        context.time_ms, databases, context.date_ms - context.time_ms, context.index, context.date_lag_ms
+    )
     try:
         return checked_replies("handle_read", meter.run_client_read(machine.handle_read, reading, [argv]), 1)[0]
     except (Fatal, MemoryError):

@@ -13,7 +13,7 @@ from raftkv.redis.engine.database import Keyspace
 
 
 def next_pin(keyspace: Keyspace, seed: int) -> Pin:
-    return Pin(keyspace.log_time_ms, keyspace.date_ahead_ms, keyspace.script_time_us, seed)
+    return Pin(keyspace.log_time_ms, keyspace.date_ahead_ms, keyspace.date_lag_ms, keyspace.script_time_us, seed)
 
 
 @contextmanager
@@ -32,5 +32,5 @@ def pinned(keyspace: Keyspace, pin: Pin) -> Iterator[None]:
 
 def _use(keyspace: Keyspace, pin: Pin) -> None:
     keyspace.log_time_ms = keyspace.clock_ms = pin.time_ms
-    keyspace.date_ahead_ms = pin.date_ahead_ms
+    keyspace.date_ahead_ms, keyspace.date_lag_ms = pin.date_ahead_ms, pin.date_lag_ms
     keyspace.script_time_us, keyspace.script_seed = pin.script_time_us, pin.seed

@@ -50,7 +50,7 @@ class KeyspaceView(Keyspace):
         self.entry = Context(index=0, term=0, time_ms=original.log_time_ms, seed=0, version=original.version)
         self.is_scripting = True  # as in a script, reads must cost the same on all members
         self.log_time_ms = self.clock_ms = original.log_time_ms
-        self.date_ahead_ms = original.date_ahead_ms
+        self.date_ahead_ms, self.date_lag_ms = original.date_ahead_ms, original.date_lag_ms
         self.stopped_clocks = original.stopped_clocks
         self.thresholds = original.thresholds
         self.extension_settings = original.extension_settings

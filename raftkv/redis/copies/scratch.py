@@ -109,6 +109,7 @@ class Scratch:
             term=now.term,
             time_ms=now.time_ms,
             date_ms=now.date_ms,
+            date_lag_ms=now.date_lag_ms,
             seed=now.random.getrandbits(63),
             version=now.version,
             databases={0: self._db.number},

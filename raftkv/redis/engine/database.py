@@ -119,7 +119,8 @@ class Keyspace:
     registry: the data types and commands of the machine.
     log_time_ms: running time of the last applied entry. It decides whether a key exists.
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
-    date_ahead_ms: date minus running time. It converts dates into deadlines and back.
+    date_ahead_ms: date minus running time. It converts dates into running times and back, and rarely changes.
+    date_lag_ms: how far a date that is converted so lags behind the present (`group/log_time.py`).
     is_scripting: whether a script is running that all members run, or would run if it wrote. Also true in the writes of
         extensions, and in the reads of a transaction that all members execute.
     script_steps: the steps of all scripts of this entry or read round. Not all members run those that only read.
@@ -153,7 +154,7 @@ class Keyspace:
     script_keys: (number of the database, key) that the running script has used lately (`costs.counting_small`).
     script_pattern: the glob pattern that the running script has matched last, or b"". None: no script is running.
     script_seed: the seed for random numbers of the last script in this entry. Each script has another one.
-    script_time_us: the first microsecond of running time that a script may still get (`scripting/clock.py`).
+    script_time_us: the first microsecond that a script may still get (`scripting/clock.py`).
     scripts: the scripts and function libraries that clients have loaded.
     subscribers, live_subscribers: see `machine/subscribers.py`. The live table is not a part of the state.
     use: when or how often keys were used on this member. None: the eviction policy does not ask. It is not a part of
@@ -179,6 +180,7 @@ class Keyspace:
         "configured_thresholds",
         "databases",
         "date_ahead_ms",
+        "date_lag_ms",
         "deliveries",
         "elsewhere",
         "entry",
@@ -231,7 +233,7 @@ class Keyspace:
         self.registry = registry
         self.log_time_ms = 0
         self.clock_ms = 0
-        self.date_ahead_ms = 0
+        self.date_ahead_ms = self.date_lag_ms = 0
         self.has_field_deadlines = False
         self.is_merging = False
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
@@ -291,6 +293,11 @@ class Keyspace:
     @property
     def hidden(self) -> Database:
         return self.with_hidden[-1]
+
+    @property
+    def date_ms(self) -> int:
+        """The present, as Unix time."""
+        return self.clock_ms + self.date_ahead_ms + self.date_lag_ms
 
     @property
     def version(self) -> int:
@@ -372,7 +379,7 @@ class Keyspace:
         if self._capped_thresholds is not self.configured_thresholds:
             self._choose_thresholds()
         now_ms = self.log_time_ms = self.clock_ms = max(entry.time_ms, self.log_time_ms)
-        self.date_ahead_ms = entry.date_ms - entry.time_ms
+        self.date_ahead_ms, self.date_lag_ms = entry.date_ms - entry.date_lag_ms - entry.time_ms, entry.date_lag_ms
         if lazy_free.waiting:
             free_some()
         if self.is_merging:

@@ -3,7 +3,7 @@
 Rate limiters name each request by its microsecond, but a log entry has only one millisecond for all its scripts. So a
 script that may write takes the next unused microsecond when it first asks (`Keyspace.script_time_us`). A script runs
 for longer than that, so the counter cannot outrun the clock. Other scripts only look at the counter, because not all
-members run them.
+members run them. If a new leader's clock is a little behind, TIME follows the counter until the clock has caught up.
 
 A script across shards runs on copies (`redis/copies/`), where the counter of its keys' shard is unknown. So every tenth
 microsecond is reserved for those scripts, which the sequencer counts.
@@ -16,10 +16,13 @@ from typing import Final
 from raftkv.commands.replies import Reply
 from raftkv.commands.slots import SPREAD
 from raftkv.redis.engine.database import Database, Keyspace
-from raftkv.redis.engine.versions import SCRIPT_TIME_SINCE
+from raftkv.redis.engine.versions import SCRIPT_DATES_SINCE, SCRIPT_TIME_SINCE
 
 _RESERVED_EVERY_US: Final = 10
 """It divides a millisecond, so that the same microseconds are reserved whatever a shard's date is."""
+
+_AHEAD_US_MAX: Final = 200_000
+"""If the counter is further ahead of the present, the clock was set back, and the counter begins anew."""
 
 _OFFSETS: Final = 499
 """A prime, so that a correction by whole seconds changes the offset, too."""
@@ -29,20 +32,22 @@ def script_time(db: Database, _argv: list[bytes]) -> Reply:
     keyspace = db.keyspace
     caller, entry = keyspace.host.runner.caller, keyspace.entry
     if caller.time_us is None:
-        if caller.is_read_only or entry is None or entry.version < SCRIPT_TIME_SINCE:
-            caller.time_us = max(keyspace.clock_ms * 1000, keyspace.script_time_us)
-        else:
-            caller.time_us = _take_microsecond(keyspace, entry.term)
-    seconds, microseconds = divmod(caller.time_us + keyspace.date_ahead_ms * 1000, 1_000_000)
+        counts_dates = not keyspace.is_before(SCRIPT_DATES_SINCE)
+        now_us = (keyspace.date_ms if counts_dates else keyspace.clock_ms) * 1000
+        is_set_back = counts_dates and keyspace.script_time_us > now_us + _AHEAD_US_MAX
+        time_us = now_us if is_set_back else max(now_us, keyspace.script_time_us)
+        if not (caller.is_read_only or entry is None or entry.version < SCRIPT_TIME_SINCE):
+            time_us = _take_microsecond(keyspace, entry.term, time_us, is_first=time_us == now_us)
+        caller.time_us = keyspace.date_ms * 1000 + time_us - now_us
+    seconds, microseconds = divmod(caller.time_us, 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
 
 
-def _take_microsecond(keyspace: Keyspace, term: int) -> int:
+def _take_microsecond(keyspace: Keyspace, term: int, time_us: int, *, is_first: bool) -> int:
+    """Take the first usable microsecond from `time_us` on. `is_first`: its millisecond is unused."""
     is_on_copies = keyspace.group == SPREAD
-    time_us = keyspace.script_time_us
-    if time_us <= keyspace.clock_ms * 1000:
-        counter = term if is_on_copies else keyspace.group
-        time_us = keyspace.clock_ms * 1000 + _offset_us(counter, keyspace.date_ahead_ms)
+    if is_first:
+        time_us += _offset_us(term if is_on_copies else keyspace.group, keyspace.date_ahead_ms)
     until_reserved_us = -(time_us + 1) % _RESERVED_EVERY_US
     if is_on_copies:
         time_us += until_reserved_us

@@ -118,7 +118,7 @@ class Caller:
     earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
     has_written: whether a write of the script has succeeded.
     limit_error: the last reply of a command that has met a limit.
-    time_us: the running time that TIME has given the script. None: it has not asked.
+    time_us: the date that TIME has given the script. None: it has not asked.
     """
 
     __slots__ = (

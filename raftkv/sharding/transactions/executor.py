@@ -65,7 +65,8 @@ class Executor:
             index=group.node.now_ms,
             term=group.node.term,
             time_ms=time.now_ms,
-            date_ms=time.now_ms + time.applied_date_ahead_ms,
+            date_ms=time.now_ms + time.applied_date_ahead_ms + group.state.date_lag_ms,
+            date_lag_ms=group.state.date_lag_ms,
             seed=group.random.getrandbits(63),
             version=group.state.system_machine.version,
         )
