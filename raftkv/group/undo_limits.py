@@ -46,7 +46,6 @@ class UndoLimits:
         self._settings: object = None
 
     def pause_call(self, command: list[bytes], database: int, taken_ms: int) -> None:
-        self._settings = self._state.machine.settings()
         self._calls[database, self._undoing.call_of(command)] = self._begin_pause(taken_ms)
 
     def pause_sender(self, request: Request, position: int, taken_ms: int) -> None:
@@ -57,16 +56,20 @@ class UndoLimits:
         """Another member has sent these replies, perhaps from another shard."""
         taken_ms = self._state.time.read_clock() - sent_ms
         for position, reply in enumerate(replies):
-            if reply.endswith(_UNDONE) and reply.startswith(b"-"):
+            if reply.endswith(_UNDONE) and reply.startswith(b"-") and isinstance(self._undoing, Undoing):
                 self.pause_sender(request, position, taken_ms)
 
     def _begin_pause(self, taken_ms: int) -> int:
-        self.is_active = True
+        self.is_active, self._settings = True, self._state.machine.settings()
         return self._state.time.read_clock() + PAUSE_FACTOR * taken_ms
 
+    @property
+    def _has_new_settings(self) -> bool:
+        """A new `script-steps-max` is the remedy, so it ends all pauses."""
+        return self._state.machine.settings() != self._settings
+
     def end_pauses(self, now_ms: int) -> None:
-        """End those whose time is over. A new `script-steps-max` ends all, because it is the remedy."""
-        if self._calls and self._state.machine.settings() != self._settings:
+        if self._has_new_settings:
             self._calls, self._connections = {}, {}
         self._calls = {call: end_ms for call, end_ms in self._calls.items() if end_ms > now_ms}
         running = ((sender, [each for each in ends if each > now_ms]) for sender, ends in self._connections.items())
@@ -87,7 +90,7 @@ class UndoLimits:
                 error, end_ms = TOO_MANY_UNDOS, max(end_ms, sorted(ends)[-UNDOS_MAX])
             if end_ms > now_ms and not may_be_repeat(command):
                 refusals[position] = error.format(wait_ms=end_ms - now_ms)
-        return refusals
+        return {} if refusals and self._has_new_settings else refusals
 
 
 def _senders_of(request: Request) -> Iterator[Requester | None]:
