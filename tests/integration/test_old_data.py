@@ -13,11 +13,14 @@ from typing import Any
 
 import pytest
 
-from tests.integration.cluster import Client, Member, free_ports, wait_until
+from raftkv.machine.undo import WRITES_UNDONE
+from raftkv.redis.engine.versions import NEWEST
+from tests.integration.cluster import Client, Member, ReplyError, free_ports, wait_until
 from tests.integration.old_data import answer, read_keys
 from tests.integration.test_backup import raftkv
 from tests.support.archives import restored
 from tests.support.releases import data_of, releases_since
+from tests.support.undos import stopped
 
 pytestmark = pytest.mark.processes
 
@@ -57,12 +60,17 @@ def assert_has_everything(client: Client, old: Path) -> None:
         assert answer(client, [arg.encode("latin-1") for arg in argv]) == reply, argv
 
 
-def test_a_log_and_a_snapshot_open(old: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_rewound", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_log_and_a_snapshot_open(old: Path, tmp_path: Path, is_rewound: bool) -> None:
     shutil.copytree(old / "log", tmp_path / "data")
     read = read_json(old)
     member = started(tmp_path, "--members", read["members"], "--peer-advertise", read["members"].partition("=")[2])
     try:
         with member.client() as client:
+            if is_rewound:
+                wait_until("the upgrade is finalized", lambda: member.status()["machine_version_effective"] == NEWEST)
+                with pytest.raises(ReplyError, match=WRITES_UNDONE):
+                    client(*stopped("redis.call('FLUSHALL')"))
             assert_has_everything(client, old)
     finally:
         member.kill()

@@ -1,0 +1,124 @@
+"""Retries of an undone command cannot stop its shard."""
+
+import pytest
+
+from raftkv.commands.replies import OK
+from raftkv.group.undo_limits import PAUSE_FACTOR, UNDOS_MAX
+from tests.support.replies import says
+from tests.support.undos import OVERFLOW, is_undone, stopped
+
+UNDO_MS = 100
+PAUSE_MS = PAUSE_FACTOR * UNDO_MS
+SCRIPT = f"redis.call('INCR', KEYS[1]) if ARGV[1] == 'bad' then {OVERFLOW} end return 'done'".encode()
+
+
+def call(key: str, argument: str = "bad") -> list[bytes]:
+    return [b"EVAL", SCRIPT, b"1", key.encode(), argument.encode()]
+
+
+def slow_down_undos(cluster, replica) -> None:
+    rewind, spent_ns = replica.state.rewind, [0]
+
+    def slow_rewind(undone):
+        spent_ns[0] += UNDO_MS * 1_000_000
+        cluster.now_ms += UNDO_MS if replica.leads else 0
+        rewind(undone)
+
+    replica.meter._clock_ns, replica.state.rewind = lambda: spent_ns[0], slow_rewind
+    replica.state.time.read_clock = lambda: cluster.now_ms
+
+
+@pytest.fixture
+def cluster(make_cluster):
+    """Database 1 is in a second shard."""
+    cluster = make_cluster(voters=3)
+    cluster.add_group(2, [4])
+    assert cluster.connect().ask("RAFT.GROUP MOVE 1 2") == OK
+    for replica in cluster.replicas.values():
+        slow_down_undos(cluster, replica)
+    return cluster
+
+
+def undos(cluster) -> int:
+    return sum(cluster.replicas[leader].meter.partial_writes for leader in (1, 4))
+
+
+def test_the_same_call_is_refused_for_a_while_at_any_member(cluster):
+    assert is_undone(cluster.connect().call(*call("k")))
+    sha = cluster.connect().call(b"SCRIPT", b"LOAD", SCRIPT)
+    for at in cluster.replicas:
+        assert says(cluster.connect(at=at).call(*call("k")), "with the same keys; it was not executed")
+    assert says(cluster.connect().call(b"EVALSHA", sha, *call("k")[2:]), "with the same keys")
+    assert undos(cluster) == 1
+    cluster.advance(PAUSE_MS + 600)
+    assert not any(replica.admission.undo_limits.is_active for replica in cluster.replicas.values())
+    assert cluster.connect().call(*call("k", "good")) == b"done"
+
+
+def test_other_keys_databases_and_commands_go_on(cluster):
+    client = cluster.connect()
+    client.send(call("k"), call("other", "good"), call("k"), [b"INCR", b"k"])
+    first, second, third, fourth = (client.wait() for _ in range(4))
+    assert is_undone(first)
+    assert says(third, "with the same keys")
+    assert (second, fourth) == (b"done", 1)
+    assert cluster.connect(db=2).call(*call("k", "good")) == b"done"
+
+
+def test_a_transaction_is_refused_whole(cluster):
+    def execute(*commands):
+        client.send([b"MULTI"], *commands, [b"EXEC"])
+        return [client.wait() for _ in range(len(commands) + 2)][-1]
+
+    client = cluster.connect()
+    assert is_undone(execute([b"INCR", b"n"], call("k")))
+    refusal = execute([b"INCR", b"n"], call("k"))
+    assert refusal.text.startswith("EXECABORT")
+    assert says(refusal, "with the same keys")
+    assert execute([b"INCR", b"n"]) == [1]
+
+
+def test_a_new_leader_refuses_it_too(cluster):
+    assert is_undone(cluster.connect().call(*call("k")))
+    assert cluster.connect().ask("RAFT.TRANSFER_LEADER 2") == OK
+    assert says(cluster.connect(at=4).call(*call("k")), "with the same keys")
+
+
+@pytest.mark.parametrize(("at", "db"), [(1, 0), (2, 0), (4, 0), (2, 1)])
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_a_connection_with_other_keys_each_time_is_limited(cluster, at, db, is_pipeline):
+    client, calls = cluster.connect(at=at, db=db), [call(f"k{number}") for number in range(UNDOS_MAX + 3)]
+    if is_pipeline:
+        client.send(*calls)
+    replies = [client.wait() if is_pipeline else client.call(*each) for each in calls]
+    assert all(map(is_undone, replies[:UNDOS_MAX]))
+    assert undos(cluster) == UNDOS_MAX
+    assert all(says(reply, "of this connection") for reply in replies[UNDOS_MAX:])
+    assert client.ask("SET a 1") == OK
+    assert cluster.connect(at=at, db=db).call(*call("free", "good")) == b"done"
+    cluster.advance(2 * PAUSE_MS, 50)
+    assert client.call(*call("free", "good")) == b"done"
+
+
+def test_raising_the_limit_ends_the_refusal(cluster):
+    client = cluster.connect()
+    script = stopped()
+    script[1] = b"redis.call('INCR', KEYS[1]) for _ = 1, 20000 do end return 'done'"
+    assert client.ask("CONFIG SET script-steps-max 10000") == OK
+    assert is_undone(client.call(*script))
+    assert client.ask("CONFIG SET script-steps-max 1000000") == OK
+    assert client.call(*script) == b"done"
+
+
+def test_a_session_repeats_its_first_reply(cluster):
+    def once(number: int, argument: str):
+        return client.call(b"RAFT.ONCE", b"%d" % session, b"%d" % number, *call("k", argument))
+
+    client = cluster.connect()
+    session = client.ask("RAFT.SESSION OPEN")
+    assert once(1, "good") == b"done"
+    assert is_undone(once(2, "bad"))
+    assert once(1, "good") == b"done"
+    assert is_undone(once(2, "bad"))
+    assert says(once(3, "bad"), "with the same keys")
+    assert (client.ask("GET k"), undos(cluster)) == (b"1", 1)
