@@ -14,6 +14,7 @@ from raftkv.testing.simulator.scenario import (
     FOLLOWER_COMMIT_SEEDS,
     REPLACEMENT_SEEDS,
     SUBSCRIBER_SEEDS,
+    UNDO_SEEDS,
     WORKLOAD_SEEDS,
     draw_scenario,
 )
@@ -76,7 +77,7 @@ def test_sim_long_has_sharded_clusters_by_default() -> None:
 
 def test_sim_long_draws_from_each_special_range_for_any_seed() -> None:
     mapped = re.findall(r"--seed \$\$\(\((\d+) \+ \$\(SEED\) % (\d+)\)\)", MAKEFILE)
-    ranges = WORKLOAD_SEEDS, BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS, REPLACEMENT_SEEDS, SUBSCRIBER_SEEDS
+    ranges = WORKLOAD_SEEDS, BACKLOG_SEEDS, FOLLOWER_COMMIT_SEEDS, REPLACEMENT_SEEDS, UNDO_SEEDS, SUBSCRIBER_SEEDS
     for (first, count), seeds in zip(mapped, ranges, strict=True):
         assert int(first) in seeds
         assert int(first) + int(count) in seeds

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from raftkv.archive import merging
 from raftkv.group.parts.machine_config import MachineConfig
 from raftkv.group.parts.moment_snapshots import MomentSnapshots
+from raftkv.group.rewind import Rewinder
 from raftkv.machine.eviction import EvictionSettings
-from raftkv.redis import eviction
+from raftkv.redis import eviction, undoing
 from raftkv.redis.copies import effects, needs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.reach import Reach
@@ -26,7 +27,7 @@ from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts import messages
 from raftkv.sharding.scripts.routing import ScriptRouting
-from raftkv.sharding.transactions import apply, sequencer, voting
+from raftkv.sharding.transactions import apply, dry_run, sequencer, voting
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.branches import Branches
 from raftkv.sharding.transactions.locking import Locking
@@ -155,6 +156,11 @@ BUGS = {
         "prefixes", "whole prefix", Reach.__contains__, " or self._is_in_slot(key)", ""
     ),
     "a backup cuts a transaction with a script": Bug("prefixes", "all or nothing", *LATE_SNAPSHOT),
+    "an undo keeps the writes": Bug("undos", "nothing written", undoing.end_attempt, "raise UndoNeeded(", "("),
+    "a rewind skips the log": Bug(
+        "undos", "nothing written", Rewinder._rewind, "state.replay(logged)", "state.applied = logged.entry.index"
+    ),
+    "a commit may meet a limit": Bug("undos", "nothing written", dry_run.dry_run, "if not planned", "if True"),
     "the version never rises": Bug(
         "upgrade",
         "upgraded",

@@ -11,7 +11,7 @@ import pytest
 from raftkv.redis.engine.values import is_same
 from raftkv.testing.failure import SimulationFailed
 from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.scenario import WORKLOAD_SEEDS, draw_scenario
+from raftkv.testing.simulator.scenario import UNDO_SEEDS, WORKLOAD_SEEDS, draw_scenario
 from raftkv.testing.simulator.simulation import run
 from raftkv.testing.simulator.workloads import WORKLOADS
 from tests.simulation.runs import first_run
@@ -29,10 +29,16 @@ def test_seed(seed: int) -> None:
     assert first_run(seed).checks
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [UNDO_SEEDS[:3], pytest.param(UNDO_SEEDS[3:30], marks=pytest.mark.deep)])
+def test_commands_are_undone_beside_other_workloads(seeds: range) -> None:
+    assert sum(run(seed).checks.get("undone", 0) for seed in seeds) >= 3 * len(seeds)
+
+
 def test_the_seeds_of_ci_have_every_workload_and_a_long_outage() -> None:
     scenarios = list(map(draw_scenario, IN_CI))
     assert {scenario.groups for scenario in scenarios} == {2, 3}
-    assert {name for scenario in scenarios for name in scenario.workloads} == set(WORKLOADS)
+    assert {name for scenario in scenarios for name in scenario.workloads} | {"undos"} == set(WORKLOADS)
     assert max(scenario.outage_ms for scenario in scenarios) > 120_000
 
 

@@ -3,7 +3,8 @@
 Each command is the DEL of a key that nobody else names. It changes nothing, and the logs show where and when it was
 executed:
 
-  exactly once       A command that was answered is in one log, once. A refused one is in none.
+  exactly once       A command that was answered is in one log, once. A refused one is in none. It does not count where
+                     an entry has deferred it.
   pipeline order     A command is executed only after the one before it.
   newest rights      A leader takes no command whose rights were checked by older users than its own.
 """
@@ -11,10 +12,13 @@ executed:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from raftkv.commands.command import Kind
+from raftkv.commands.replies import Reply
 from raftkv.group.state import commands_of
 from raftkv.machine.envelope import commands_in
+from raftkv.machine.interface import DEFERRED, Context
 from raftkv.raft.messages import Entry
 from raftkv.sharding.transactions.entries import DecideRound, PrepareRound
 from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
@@ -42,6 +46,9 @@ class PipelineClients(SpecialClients, Observer):
         self._moments: dict[EntryName, int] = {}
         """Entry -> how many entries of any group were written before."""
 
+        self._deferred_from: dict[EntryName, int] = {}
+        """Entry -> the position of its first deferred command, if it has one."""
+
     def start(self) -> None:
         for _ in range(self.scenario.pipeline_clients):
             self.think(self._send_any)
@@ -62,9 +69,9 @@ class PipelineClients(SpecialClients, Observer):
         if self.scenario.pipeline_clients:
             self.think(self._send_any)
 
-    def _keys_in(self, entry: Entry) -> list[bytes]:
+    def _keys_in(self, entry: Entry, stop: int | None = None) -> list[bytes]:
         batch = commands_of(entry)
-        return self._keys_of(batch.commands if batch else [])
+        return self._keys_of(batch.commands[:stop] if batch else [])
 
     def _keys_of(self, commands: list[list[bytes]]) -> list[bytes]:
         return [argv[-1] for argv in commands if argv[-1] in self._users_index]
@@ -90,6 +97,18 @@ class PipelineClients(SpecialClients, Observer):
         for change in (each for each in changes_in(entry) if isinstance(each, DecideRound) and each.term == entry.term):
             yield from (key for each, key in self._prepared.pop(change.id, ()) if each not in change.left_out)
 
+    def on_start(self, member: SimulatedMember) -> None:
+        assert member.replica is not None
+        apply = member.replica.state.apply
+
+        def noting(entry: Entry, *given: Any, **named: Any) -> tuple[list[Reply], Context]:
+            replies, context = apply(entry, *given, **named)
+            if replies and replies[-1] is DEFERRED:
+                self._deferred_from[member.group, entry.index, entry.term] = replies.index(DEFERRED)
+            return replies, context
+
+        member.replica.state.apply = noting  # type: ignore[assignment]
+
     def on_allowed(self, commands: list[list[bytes]], users_index: int) -> None:
         self._users_index.update({argv[-1]: users_index for argv in commands if argv[-1] in self._users_index})
 
@@ -107,7 +126,8 @@ class PipelineClients(SpecialClients, Observer):
         executed: dict[bytes, tuple[int, int]] = {}
         for group, entries in logs.items() if self.operations else ():
             for entry in entries:
-                found = [(key, (group, entry.index, entry.term), at) for at, key in enumerate(self._keys_in(entry))]
+                name = group, entry.index, entry.term
+                found = [(key, name, at) for at, key in enumerate(self._keys_in(entry, self._deferred_from.get(name)))]
                 found += [
                     (key, across.decided[round_], 0)
                     for round_, transaction, key in self._branches_in(entry)

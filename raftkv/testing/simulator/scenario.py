@@ -249,6 +249,9 @@ FOLLOWER_COMMIT_SEEDS = range(5_000_000, 6_000_000)
 REPLACEMENT_SEEDS = range(6_000_000, 7_000_000)
 """In most of these, members get new processes, and the old ones return."""
 
+UNDO_SEEDS = range(7_000_000, 8_000_000)
+"""Like WORKLOAD_SEEDS, and each also has commands that are undone."""
+
 SUBSCRIBER_SEEDS = range(8_000_000, 9_000_000)
 """Each of these has Pub/Sub. A quarter has two groups."""
 
@@ -280,6 +283,9 @@ def with_early_snapshots(scenario: Scenario) -> Scenario:
 def _draw_kind_of_run(seed: int, groups: int) -> Scenario:
     if seed in WORKLOAD_SEEDS and groups in (0, 2, 3, 4):
         return _draw_with_workloads(seed, groups)
+    if seed in UNDO_SEEDS and groups in (0, 2, 3, 4):
+        scenario = _draw_with_workloads(seed, groups)
+        return msgspec.structs.replace(scenario, workloads=("undos", *scenario.workloads))
     if seed in SUBSCRIBER_SEEDS:
         return _draw_with_subscribers(seed, groups or (2 if seed % 4 == 3 else 1))
     groups = groups or (GROUPS_BY_SEED.get(seed % 16, 1) if seed >= AUTO_SEEDS_FROM else 1)

@@ -25,6 +25,7 @@ from raftkv.testing.simulator.workloads.scripts import ScriptWorkload
 from raftkv.testing.simulator.workloads.timeouts import TimeoutWorkload
 from raftkv.testing.simulator.workloads.tracking import TrackingWorkload
 from raftkv.testing.simulator.workloads.ttls import TtlWorkload
+from raftkv.testing.simulator.workloads.undos import UndoWorkload
 from raftkv.testing.simulator.workloads.upgrade import RollingUpgrade
 
 WORKLOADS: Final[Mapping[str, type[Workload]]] = {
@@ -47,5 +48,6 @@ WORKLOADS: Final[Mapping[str, type[Workload]]] = {
         TimeoutWorkload,
         TrackingWorkload,
         TtlWorkload,
+        UndoWorkload,
     )
 }

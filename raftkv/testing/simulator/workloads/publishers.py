@@ -24,9 +24,10 @@ from raftkv.testing.simulator.member import SimulatedMember
 from raftkv.testing.simulator.workloads.base import Steps, Testbed, Workload
 
 SCRIPT: Final = (
-    "redis.call('SET', KEYS[1], redis.call('PUBSUB', 'NUMSUB', 'disputed')[2])"
+    "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[1], redis.call('PUBSUB', 'NUMSUB', 'disputed')[2])"
     " return redis.call('PUBLISH', ARGV[1], ARGV[2])"
 )
+"""After DEL, the script may go on although the memory is full."""
 
 
 class PublisherWorkload(Workload):
