@@ -107,7 +107,7 @@ class PipelineClients(SpecialClients, Observer):
                 self._deferred_from[member.group, entry.index, entry.term] = replies.index(DEFERRED)
             return replies, context
 
-        member.replica.state.apply = noting  # type: ignore[assignment]
+        member.replica.state.apply = noting  # type: ignore[method-assign]
 
     def on_allowed(self, commands: list[list[bytes]], users_index: int) -> None:
         self._users_index.update({argv[-1]: users_index for argv in commands if argv[-1] in self._users_index})
