@@ -118,6 +118,8 @@ class Ordering:
             self.release()
 
     def on_tick(self, now_ms: int) -> None:
+        if not self.held:
+            return
         self.release()
         if any(now_ms - held[0][1] > HELD_MS_MAX for held in self.held.values()):
             self.drop_held()

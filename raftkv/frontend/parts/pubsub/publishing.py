@@ -301,7 +301,10 @@ class Publishing(FrontendPart[Subscriber]):
     def _on_turn(self, delivery: MessageRange) -> None:
         if delivery.is_gap:
             self._dismiss("another member could not keep its messages for this one", delivery.connected_until_ms)
-        self._enqueue(delivery)
+        if delivery.publications or self._queue:
+            self._enqueue(delivery)
+        else:
+            delivery.when_sent()
 
     def _dismiss(self, reason: str, connected_until_ms: int = EVERYBODY, *, only_patterns: bool = False) -> None:
         """Disconnect the subscribers, because they may have missed a message. They get no later one."""
