@@ -18,8 +18,11 @@ class MessageOrder(msgspec.Struct, gc=False):
     unconfirmed: the last message of this member's clients, until all members have confirmed it. The front end sets it.
     last_entry: the last entry that is known to have published. It is not applied yet if the leader has told of it.
     last_event: the entry of the last event `Published` or `MessagesSkipped`.
+    has_notifications: whether commands cause keyspace notifications. Any entry may then publish at another member,
+        because each makes only those that its subscribers want. The front end sets it.
     """
 
     unconfirmed: StreamPosition | None = None
     last_entry: int = 0
     last_event: int = 0
+    has_notifications: bool = False

@@ -383,6 +383,17 @@ def test_publish_does_not_overtake_a_notification(make_cluster):
     assert received(subscriber) == ["set", "2"]
 
 
+def test_publish_does_not_overtake_a_notification_whose_reply_the_leader_has_sent(make_cluster):
+    """The leader has no subscriber, so it makes no notification."""
+    cluster = make_cluster(voters=3, redis_notify_keyspace_events="K$").open_all()
+    subscriber, publisher = subscribed(cluster, 2, f"PSUBSCRIBE c {EVENTS}"), publisher_at(cluster, 2)
+    cluster.replicas[2]._router._has_effects = True
+    release = hold_back(cluster, log_to(2))
+    assert publisher.pipeline("SET k 1", "PUBLISH c 2") == [OK, 1]
+    release()
+    assert received(subscriber) == ["set", "2"]
+
+
 @pytest.mark.parametrize("late", [log_to, frames_to])
 @pytest.mark.parametrize("limit", ["time", "memory"])
 def test_messages_are_not_held_without_limit(three, monkeypatch, late, limit):

@@ -41,7 +41,7 @@ BUGS = {
     ),
     "PUBLISH overtakes a script": (DISORDER, Broadcast._on_publications, "if index and", "if False and"),
     "PUBLISH overtakes a script at its own member": (DISORDER, Publishing._preceding, "if index else", "if False else"),
-    "PUBLISH overtakes a notification": (DISORDER, Broadcast.publish, "if self.follows_writes", "if False"),
+    "PUBLISH overtakes a notification": (DISORDER, Broadcast.publish, "if order.has_notifications", "if False"),
     "a script overtakes the leader's PUBLISH": (DISORDER, Proposer._published_before, "else own", "else None"),
     "a script overtakes a follower's PUBLISH": (DISORDER, Router.route, "if position and", "if False and"),
     "every new link is a gap": (

@@ -73,7 +73,8 @@ class RemoteResponder:
             self.on_encoded(encoded_for_member(replies[start:stop], self.resp3, bytes_max) + deferred)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        group, index = self._group, self._group.links.message_order.last_entry
+        group, order = self._group, self._group.links.message_order
+        index = group.state.applied if order.has_notifications else order.last_entry
         has_published = 0 < self._proposed_after < index and not self.is_foreign
         if has_published and group.links.protocols[self.member] >= MESSAGE_STREAMS_SINCE:
             self._send(MessagesBeforeReply(index))

@@ -28,7 +28,8 @@ from raftkv.testing.simulator.network import Network
 from raftkv.testing.simulator.pubsub_frontend import PubSubFrontend
 
 SCRIPT: Final = b"redis.call('PUBLISH', 'news', ARGV[1])"
-NAMES: Final = ((CHANNEL, b"news"), (PATTERN, b"__keyevent@*__:sadd"))
+NEWS: Final = CHANNEL, b"news"
+KEY_EVENTS: Final = PATTERN, b"__keyevent@*__:sadd"
 """A message is `news:CONNECTION:NUMBER`. In a notification, that is the key."""
 
 MESSAGES_PER_CONNECTION: Final = 20
@@ -41,6 +42,7 @@ class _Message:
     sent_us: int
     sender: tuple[SimulatedMember, int] | None
     is_acknowledged: bool = False
+    is_key_event: bool = False
 
     @property
     def may_vanish(self) -> bool:
@@ -55,6 +57,7 @@ class _Subscriber:
     connected_ms: int
     subscribed_us: int
     connections: list[list[_Message]]
+    hears_key_events: bool
     subscriptions: Subscriptions | None = field(default_factory=Subscriptions)
     last: dict[int, int] = field(default_factory=dict)
     resp3 = False
@@ -74,11 +77,11 @@ class _Subscriber:
 
     def missed(self, connection: int, before: int) -> list[int]:
         messages = self.connections[connection]
-        return [
-            number
-            for number in range(self.last.get(connection, -1) + 1, before)
-            if (each := messages[number]).is_acknowledged and each.sent_us > self.subscribed_us and not each.may_vanish
-        ]
+        return [number for number in range(self.last.get(connection, -1) + 1, before) if self._is_due(messages[number])]
+
+    def _is_due(self, message: _Message) -> bool:
+        is_wanted = message.sent_us > self.subscribed_us and (self.hears_key_events or not message.is_key_event)
+        return is_wanted and message.is_acknowledged and not message.may_vanish
 
 
 class _Publisher(NamedTuple):
@@ -151,9 +154,10 @@ class Subscribers(SpecialClients, Observer):
 
     def _subscribe(self, member: SimulatedMember) -> None:
         frontend, names = self._frontends[member.id], Subscriptions()
-        subscriber = _Subscriber(member, member.clock.now_ms(), self.schedule.now_us, self._connections, names)
+        hears = member.id % 2 == 1  # the others make no notifications, and must still keep their order
+        subscriber = _Subscriber(member, member.clock.now_ms(), self.schedule.now_us, self._connections, hears, names)
         client = frontend.clients[next(self._ids)] = cast("Any", subscriber)
-        for kind, name in NAMES:
+        for kind, name in (NEWS, KEY_EVENTS) if hears else (NEWS,):
             names.of(kind)[name] = None
             frontend.publishing.audiences.add(client, kind, name)
 
@@ -205,8 +209,8 @@ class Subscribers(SpecialClients, Observer):
             return
         if self.scenario.groups == 1:  # each member publishes by itself
             message.sender = None
-        is_event = self._has_key_events and self.random.random() < 0.5
-        argv = [b"SADD", text, b"x"] if is_event else [b"EVAL", SCRIPT, b"0", text]
+        message.is_key_event = self._has_key_events and self.random.random() < 0.5
+        argv = [b"SADD", text, b"x"] if message.is_key_event else [b"EVAL", SCRIPT, b"0", text]
         then = partial(self._on_answer, publisher)
         self.clients.ask(member, WRITE, [argv], then, self.any_database()).is_part = True
 

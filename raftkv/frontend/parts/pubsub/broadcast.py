@@ -120,11 +120,8 @@ class Broadcast:
         self._last: KeptFrame | None = None
         """A gap in place of all frames so far, for a member that this one did not know."""
 
-        self.follows_writes = False
-        """Whether commands cause keyspace notifications, which later messages must not overtake."""
-
         self.hears_writes = False
-        """Whether subscribers of this member get such notifications."""
+        """Whether subscribers of this member get keyspace notifications of commands."""
 
         self._unlinked_ms: defaultdict[int, int] = defaultdict(int)
         """Member -> when its last link has closed."""
@@ -160,7 +157,7 @@ class Broadcast:
         to have subscribers. Hot."""
         order = self._order
         if self._queues:
-            after = order.last_entry, self._member.replica.applied if self.follows_writes else 0
+            after = order.last_entry, self._member.replica.applied if order.has_notifications else 0
             if after != self._after:
                 self._make_frames()
                 self._after = after

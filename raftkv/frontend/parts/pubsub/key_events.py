@@ -79,7 +79,7 @@ class KeyEvents:
         replica = self._member.replica
         flags = self._member.settings.redis.notify_keyspace_events
         subscribed = self._subscribed(flags)
-        self._broadcast.follows_writes = concerns_commands(flags)
+        replica.message_order.has_notifications = concerns_commands(flags)
         self._broadcast.hears_writes = concerns_commands(subscribed)
         self._has_led = replica.groups.are_several and (
             replica.leads or (self._has_led and replica.status().proposals_waiting > 0)
