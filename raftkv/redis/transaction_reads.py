@@ -7,19 +7,16 @@ and count their work and their replies.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import cache
 from math import inf
 from typing import Final
 
-from raftkv.commands.command import Command
+from raftkv.commands.command import READ, Command
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
 from raftkv.redis.engine.database import Database, Handler, Keyspace
-from raftkv.redis.engine.limits import (
-    FIELDS_COPIED_PER_UNIT,
-    Budget,
-    Stop,
-)
+from raftkv.redis.engine.limits import FIELDS_COPIED_PER_UNIT, UNBOUNDED_COMMANDS_MAX, Budget, Stop
 from raftkv.redis.engine.versions import UNDO_SINCE
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.loading import command_names
@@ -36,15 +33,26 @@ _DIFFERENT_ON_EACH_MEMBER: Final = ("memory", "randomkey")
 
 def are_counted(keyspace: Keyspace, commands: list[list[bytes]]) -> bool:
     """Whether the reads of this transaction need these handlers. In a commit, other groups write. Hot."""
+    entry = keyspace.entry
+    if entry is None or entry.version < UNDO_SINCE:
+        return False
     only_reading = keyspace.registry.keys.only_reading
-    for argv in commands:
+    for argv in commands:  # noqa: SIM110
         if not argv or argv[0] not in only_reading or keyspace.is_committing:
-            return not keyspace.is_before(UNDO_SINCE)
+            return True
     return False
 
 
 def can_meet_limit(spec: Command) -> bool:
     return spec.cost is not None or spec.name in _WITH_LONG_REPLIES
+
+
+def have_shared_limit(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
+    """Whether a transaction has enough such reads to be refused for their sum. Hot."""
+    if len(commands) <= UNBOUNDED_COMMANDS_MAX:
+        return False
+    known = filter(None, [specs.get(argv[0].lower()) for argv in commands])
+    return sum(spec.kind is READ and can_meet_limit(spec) for spec in known) > UNBOUNDED_COMMANDS_MAX
 
 
 def in_transaction(spec: Command, everywhere: Handler, ordinary: Handler) -> Handler:

@@ -9,6 +9,7 @@ from raftkv.commands.replies import OK
 from raftkv.machine.undo import WRITES_UNDONE
 from raftkv.redis import undoing
 from raftkv.redis.engine.limits import NOTHING_WRITTEN
+from raftkv.sharding.transactions import limits
 from raftkv.sharding.transactions.sequencer import Sequencer
 from tests.redis_machine.casework import words
 from tests.support.limit_cases import BLOBS, DATA, OF_LUA, OF_SCRIPTS, OF_TRANSACTIONS, STEPS_MAX, lower_limits, script
@@ -132,6 +133,35 @@ def test_a_script_on_copies_is_refused(sharded, name):
     assert says(client.call(*argv), text, NOTHING_WRITTEN)
     assert says(execute(client, words("INCR {b}other"), argv), text, NOTHING_WRITTEN)
     check_members(cluster, client)
+
+
+@pytest.mark.parametrize(
+    ("read", "text"),
+    [
+        (words("SUNION {a}set {b}none"), "not carried out"),
+    ],
+    ids=["size of the copies"],
+)
+def test_a_read_on_copies_is_refused_with_the_writes_of_its_transaction(sharded, monkeypatch, read, text):
+    cluster, client = sharded
+    monkeypatch.setattr(limits, "COPY_BYTES_MAX", 10_000)
+    assert says(execute(client, ELSEWHERE, read, words("DEL {a}set {a}medium")), "EXECABORT", text)
+    check_members(cluster, client)
+
+
+def test_a_dry_run_publishes_nothing(sharded):
+    cluster, client = sharded
+    listener = cluster.connect(at=4)
+    assert listener.ask("CONFIG SET notify-keyspace-events K$") == OK
+    listener.ask("PSUBSCRIBE *")
+    cluster.advance(500)
+    counting = script("redis.call('PUBLISH', 'channel', 'counted') return redis.call('INCR', KEYS[1])")
+    assert says(execute(client, ELSEWHERE, counting, UNDECLARED), NOTHING_WRITTEN)
+    assert execute(client, ELSEWHERE, counting) == [1, 1]
+    cluster.advance(500)
+    assert sorted(listener.receive()[-1] for _ in range(3)) == [b"counted", b"incrby", b"incrby"]
+    assert listener.is_silent
+    check_members(cluster, client, new_keys=2)
 
 
 def test_a_script_in_its_shard_sees_the_effects_of_a_command_on_copies(sharded):

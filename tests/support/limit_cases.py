@@ -56,6 +56,7 @@ DATA = [
     words(line)
     for line in (
         f"SADD {{a}}set {NUMBERS}",
+        "SADD {a}names " + NUMBERS.replace(" ", "x x") + " " + NUMBERS.replace(" ", "y y"),
         "SETRANGE {a}long 99999 x",
         "SETRANGE {a}medium 2000 x",
         "RPUSH {a}list long",
@@ -113,6 +114,7 @@ OF_TRANSACTIONS = {
         "transaction is too much work",
     ),
     "reads": Limit([words("SORT_RO {a}set")] * 100, "reads of the transaction are too much work"),
+    "replies": Limit([words("SMEMBERS {a}names")] * 200, "replies are too large"),
 }
 
 

@@ -1,4 +1,4 @@
-"""Decides before the first write of a transaction whether it is too much work. If it is admitted, all its commands run.
+"""Decides before the first write of a transaction whether it is too much work.
 
 calls.py       the commands of a transaction, with their specs and keys
 allowance.py   how much work its writes may do

@@ -45,7 +45,7 @@ class _Combined(msgspec.Struct):
 
 
 class Branches:
-    """has_copies: whether a write is executed on copies."""
+    """has_copies: whether the sequencer executes a command on copies."""
 
     def __init__(self, database: int, placement: Placement, executor: Executor, *, resp3: bool) -> None:
         self.has_copies = False
@@ -62,14 +62,14 @@ class Branches:
             self.of_group[group].commands.append(argv)
         self._places.append((argv, groups))
 
-    def add_all(self, commands: list[list[bytes]], watched: list[WatchStamp]) -> None:
-        """The database is spread."""
+    def add_all(self, commands: list[list[bytes]], watched: list[WatchStamp], *, is_exec: bool) -> None:
+        """The database is spread. `is_exec`: whether the commands are a client's transaction."""
         for stamp in watched:
             own = self.of_group[self._owner.group_of(stamp[1])]
             own.watched.append(stamp)
             own.used.keys.append(stamp[1])
         if (simple := partition(commands, self._keys.key_steps, self._owner.tables)) is None:
-            on_copies = self._writes_on_copies(commands)
+            on_copies = self._writes_on_copies(commands, is_exec=is_exec)
             for position, argv in enumerate(commands):
                 if position in on_copies:
                     self._add_on_copies(position, argv)
@@ -115,17 +115,23 @@ class Branches:
                 self._append(group, [COPY_KEYS, b"%d" % self._executor.bytes_max, *keys], keys)
             self._places.append(_Combined([*of_groups], self._executor.reader(command, self._database)))
 
-    def _writes_on_copies(self, commands: list[list[bytes]]) -> set[int]:
-        """Return the positions of the writes that cannot be split, and of the earlier writes to their keys."""
+    def _writes_on_copies(self, commands: list[list[bytes]], *, is_exec: bool) -> set[int]:
+        """Return the positions of the commands that the sequencer executes, and of the earlier writes to their keys.
+
+        It executes the writes that cannot be split. In a transaction that writes, it also executes such reads, because
+        the client's member would meet their limits only after the commit.
+        """
         positions = set[int]()
         copied = Locks()
+        are_reads = [unwrap(command)[0].lower() in self._keys.only_reading for command in commands]
+        takes_reads = is_exec and not all(are_reads)
         for position, command in reversed([*enumerate(commands)]):
-            argv = unwrap(command)
-            if argv[0].lower() in self._keys.only_reading or (not copied and argv[0] in self._keys.key_steps):
+            argv, is_read = unwrap(command), are_reads[position]
+            if (not copied and argv[0] in self._keys.key_steps) or (is_read and (not takes_reads or by_stream(argv))):
                 continue
             used = self._used_by(command)
             crosses = not self._keys.split_step(argv) and len({*map(self._owner.group_of, used.keys)}) > 1
-            if crosses or copied.overlap(used, {self._database: self._owner}):
+            if crosses or (not is_read and copied.overlap(used, {self._database: self._owner})):
                 positions.add(position)
                 copied.add(KeySet(self._database, used.keys))
         return positions

@@ -16,7 +16,7 @@ import msgspec
 
 from raftkv.commands.replies import Error
 from raftkv.machine.envelope import decode_envelope, name_in_effects, queued_in, unwrap
-from raftkv.machine.internal_commands import COPY_KEYS, Pin, exec_command
+from raftkv.machine.internal_commands import Pin, exec_command
 from raftkv.machine.undo import WRITES_UNDONE, UndoNeeded
 from raftkv.redis.admission.check import is_light, needs_admission
 from raftkv.redis.admission.view import CommitView
@@ -26,6 +26,7 @@ from raftkv.redis.engine.locks import KeySet, Locks, union
 from raftkv.redis.machine import run_in_view
 from raftkv.redis.pinning import next_pin
 from raftkv.redis.sharing import Libraries
+from raftkv.redis.transaction_reads import have_shared_limit
 from raftkv.sharding.transactions.entries import AGAIN, GroupWork, Refusals, RoundBranch
 
 
@@ -47,9 +48,8 @@ def dry_run(
         return result
     with closing(CommitView(keyspace, libraries)) as view:
         for branch, commands, is_limited in planned:
-            if (
-                result.refusals or view.entry_budget.units > units_max
-            ):  # after a refusal, the view has half a transaction
+            # After a refusal, the view has half a transaction.
+            if result.refusals or view.entry_budget.units > units_max:
                 if is_limited:
                     result.refusals[branch.id] = AGAIN
                 continue
@@ -112,18 +112,18 @@ def _commands_of(branch: RoundBranch) -> list[list[bytes]]:
 
 def _can_meet_limits(keyspace: Keyspace, branch: RoundBranch, commands: list[list[bytes]]) -> list[bool]:
     """Tell this for each command. One of a pipeline fails alone and before it writes, so it does not count."""
-    if not decode_envelope(branch.commands[0]).is_transaction or is_light(keyspace, commands):
+    known = keyspace.registry.commands
+    if not decode_envelope(branch.commands[0]).is_transaction:
         return [False] * len(commands)
-    keys = keyspace.registry.keys
-    argvs = [*map(unwrap, commands)]
-    specs = [keys.commands.get(argv[0].lower()) for argv in argvs]
-    known = [*compress(argvs, specs)]
-    if needs_admission(keys.commands, known):  # their work counts together
+    if have_shared_limit(known, commands):
         return [True] * len(commands)
-    return [
-        argv[0] == COPY_KEYS if spec is None else spec.cost is not None and spec.cost_use != "spent by handler"
-        for argv, spec in zip(argvs, specs, strict=True)
-    ]
+    if is_light(keyspace, commands):
+        return [False] * len(commands)
+    argvs = [*map(unwrap, commands)]
+    specs = [known.get(argv[0].lower()) for argv in argvs]
+    if needs_admission(known, [*compress(argvs, specs)]):  # their work counts together
+        return [True] * len(commands)
+    return [spec is not None and spec.cost is not None and spec.cost_use != "spent by handler" for spec in specs]
 
 
 def _keys_of(keyspace: Keyspace, database: int, commands: list[list[bytes]], *, only_written: bool = False) -> KeySet:

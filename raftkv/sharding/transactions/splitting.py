@@ -91,7 +91,7 @@ class SplitRequest:
         if self.is_flush:
             self._branches.add_to_each(contents.commands[0], self.placement.owners_for(request))
         else:
-            self._branches.add_all(contents.commands, contents.watched)
+            self._branches.add_all(contents.commands, contents.watched, is_exec=contents.is_exec)
         self.of_group = self._branches.of_group
         self.has_copies = self._branches.has_copies
         self._sends_exec = self._is_exec or self.has_copies or (one_by_one is None and self._needs_exec(contents))

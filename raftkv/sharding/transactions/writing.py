@@ -13,6 +13,7 @@ from raftkv.commands.replies import Reply
 from raftkv.group.part import Tick
 from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, union
+from raftkv.redis.transaction_reads import have_shared_limit
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, system_request
@@ -32,9 +33,10 @@ from raftkv.sharding.transactions.splitting import SplitRequest, with_replies
 from raftkv.wire.resp_values import error_in, value_of
 
 
-def _any_needs_admission(requests: Iterable[SplitRequest], group: int) -> bool:
-    transactions = (each for each in requests if not each.is_pipeline)
-    return any(needs_admission(each.placement.keys.commands, each.of_group[group].commands) for each in transactions)
+def _may_be_too_much(request: SplitRequest, group: int) -> bool:
+    """Whether a group has so many commands of a transaction that it may refuse them."""
+    specs, commands = request.placement.keys.commands, request.of_group[group].commands
+    return not request.is_pipeline and (needs_admission(specs, commands) or have_shared_limit(specs, commands))
 
 
 class WriteBatch:
@@ -87,7 +89,9 @@ class WriteBatch:
         ]
         names = set[bytes]().union(*[each.names for each in requests.values()])
         may_be_long = any(name in self._system.machine.long_commands for name in names)  # FCALL is among them
-        is_plain = not (first.has_watches or may_be_long or _any_needs_admission(requests.values(), group))
+        is_plain = not (
+            first.has_watches or may_be_long or any(_may_be_too_much(each, group) for each in requests.values())
+        )
         received = None if group == routes.number else routes.remote_group(group).applied
         address = ReplyAddress(routes.group.node.id, self._number, first.request.responder.resp3, received)
         if first.is_flush:
