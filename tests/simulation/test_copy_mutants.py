@@ -92,8 +92,8 @@ MUTANTS = {
     # ---- failovers, and slow groups
     "effects are not stored": (
         apply._store_effects,
-        "work=work",
-        "work=prepare.work",
+        "_with_commands(prepare, change.commands)",
+        "prepare",
         copies.test_stored_effects_are_in_a_snapshot,
     ),
     "a decision needs no effects": (Sequencer._decide, "round_.unstored or ", "", UNSTORED),
