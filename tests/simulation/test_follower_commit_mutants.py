@@ -17,10 +17,10 @@ from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.group.reads import FollowerReads, LeaderReads
 from raftkv.group.replica import Replica
 from raftkv.group.speculation import SpeculativeReads
-from raftkv.group.views import KeyView
 from raftkv.raft import follower_commit, reads, replication, stopping
 from raftkv.raft.state import RaftState
 from raftkv.runtime.driver import Driver
+from raftkv.sharding.wait_timeouts import WaitTimeouts
 from raftkv.testing.failure import RuleBroken, SimulationFailed
 from raftkv.testing.simulator.scenario import FOLLOWER_COMMIT_SEEDS
 from raftkv.testing.simulator.simulation import run
@@ -299,10 +299,10 @@ MUTANTS = {
         "0",
         commands.test_the_status_of_a_new_leader_covers_the_write_before_its_first_commit,
     ),
-    "a blocking pop skips its first try": (
-        KeyView.can_answer,
-        "self._group.lacks_announced",
-        "False",
+    "a blocking pop times out by the leader's own state": (
+        WaitTimeouts.begin,
+        "self._read(client)",
+        "self._ask_state(client)",
         commands.test_a_blocking_pop_with_a_short_timeout_gets_the_job,
     ),
     "a waiting client's key is checked once": (
