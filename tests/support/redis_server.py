@@ -46,6 +46,20 @@ def start_redis_server(*options: str, program: str = "redis-server") -> Iterator
             process.communicate()
 
 
+def redis_log_after(*command: bytes) -> str:
+    """Return what a new redis-server logs for this command."""
+    with tempfile.TemporaryDirectory() as directory:
+        process, port = _start("redis-server", directory, ())
+        with process:
+            try:
+                with RespConnection(port) as redis:
+                    redis.call(*command)
+            finally:
+                process.kill()
+            assert process.stdout is not None
+            return process.stdout.read().decode()
+
+
 def _start(program: str, directory: str, options: tuple[str, ...]) -> tuple[subprocess.Popen[bytes], int]:
     # raftkv does not compress the result of DUMP. So redis-server must not do it either.
     options = ("--rdbcompression", "no", *options)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
 from typing import Any, Final, NamedTuple
@@ -69,11 +70,11 @@ class Libraries:
     def __init__(self, runner: Runner, older: Libraries | None) -> None:
         self._older, is_newer = older, older is not None
         register = {b"register_function": self._register}
-        only_redis = ReadonlyTable(loading_fields(is_newer=is_newer) | register)
+        only_redis = ReadonlyTable(loading_fields(self._write_log, is_newer=is_newer) | register)
         only_redis.meta = Table({b"__index": unknown_field})
         self._runner = runner
         self._loading = Engine(names_for(only_redis, is_newer=is_newer), runner.runtime, with_standard=False)
-        fields = redis_fields(runner.caller, is_newer=is_newer) | register
+        fields = redis_fields(runner.caller, self._write_log, is_newer=is_newer) | register
         self._calling = engine_with(runner.caller, fields, is_newer=is_newer)
         self._registered: dict[bytes, LibraryFunction] | None = None
         """The functions that the library has registered, while one is loaded."""
@@ -160,6 +161,11 @@ class Libraries:
             library.functions[key].name, _SOURCE.decode(), run, may_write, must_write=may_write, flags=flags
         )
         return self._runner.run(db, function, keys, arguments, is_read=is_read)
+
+    def _write_log(self, level: int, values: Sequence[Value]) -> None:
+        """Only functions log, because the text of their library runs again before each call."""
+        if self._registered is None:
+            self._runner.caller.write_log(level, values)
 
     # redis.register_function
 

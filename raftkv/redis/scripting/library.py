@@ -4,14 +4,14 @@
 `Caller` executes `redis.call` and `redis.pcall`. It knows the script that runs now. The other functions need nothing
 but their arguments.
 
-Redis writes messages of `redis.log` into its log file, and `redis.set_repl` chooses which writes are replicated. Here
-the script itself is replicated, and runs on every member. So both functions check their arguments and do nothing else.
+The script itself is replicated, and runs on every member. So `redis.set_repl`, which in Redis chooses the writes to
+replicate, only checks its arguments, and `redis.log` writes only on the member that answers the script.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import islice
 from math import isfinite
@@ -65,6 +65,9 @@ _VALKEY_VERSION: Final = "7.2.5"
 _LEVELS: Final = ("LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING")
 _TARGETS: Final = {"REPL_NONE": 0, "REPL_AOF": 1, "REPL_SLAVE": 2, "REPL_REPLICA": 2, "REPL_ALL": 3}
 
+_LOGGED_BYTES_MAX: Final = 1024
+"""Redis cuts its messages at about this length, too."""
+
 _ERROR_STEPS: Final = 5
 _NAME_BYTES_MAX: Final = 100
 """No command has a longer name."""
@@ -77,6 +80,9 @@ _WRONG_REPLY: Final = b"ERR wrong number or type of arguments"
 PlainCommand = tuple[Handler, int, bool | None, int, int]
 """The first parts of a `ScriptCommand`, and its `steps_of`. Compiled functions read a plain tuple much faster.
 `writes` is None for a command that only publishes: read-only scripts may not call it, but it leaves nothing to undo."""
+
+WriteLog = Callable[[int, Sequence[Value]], None]
+"""Gets the level and the other arguments of `redis.log`."""
 
 
 class TooMuchWork(OutOfSteps):
@@ -267,6 +273,14 @@ class Caller:
             raise failure("RESP version must be 2 or 3.")
         self.resp3 = to_integer(version) == 3
 
+    def write_log(self, level: int, values: Sequence[Value]) -> None:
+        """Members differ in what they log, so this must take no steps. Only strings and numbers count, as in Redis."""
+        meter = self.database.keyspace.meter
+        if meter.counts_script and meter.admits_script_line(level):
+            texts = (to_text(each) if isinstance(each, float) else each for each in values[:_LOGGED_BYTES_MAX])
+            words = [text[:_LOGGED_BYTES_MAX] for text in texts if isinstance(text, bytes)]
+            meter.script_lines.append((level, b" ".join(words)[:_LOGGED_BYTES_MAX]))
+
     def error_reply(self, *arguments: Value) -> Table:
         """`redis.error_reply`: the table that becomes an error."""
         text = _single_text(arguments)
@@ -371,7 +385,7 @@ def names_for(table: Table, *, is_newer: bool) -> dict[bytes, Value]:
     return dict.fromkeys((b"redis", b"server") if is_newer else (b"redis",), table)
 
 
-def redis_fields(caller: Caller, *, is_newer: bool) -> dict[bytes, Value]:
+def redis_fields(caller: Caller, write_log: WriteLog, *, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` that scripts and functions have in common."""
     runtime = caller.runtime
 
@@ -390,22 +404,22 @@ def redis_fields(caller: Caller, *, is_newer: bool) -> dict[bytes, Value]:
         "set_repl": partial(set_repl, "one argument" if is_newer else "two arguments"),
         **{name: float(number) for name, number in _TARGETS.items()},
     }
-    return {name.encode(): value for name, value in fields.items()} | loading_fields(is_newer=is_newer)
+    return {name.encode(): value for name, value in fields.items()} | loading_fields(write_log, is_newer=is_newer)
 
 
 def script_fields(caller: Caller, *, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` in a script of EVAL."""
-    return redis_fields(caller, is_newer=is_newer) | {
+    return redis_fields(caller, caller.write_log, is_newer=is_newer) | {
         b"replicate_commands": lambda *_: True,
         b"breakpoint": lambda *_: False,
         b"debug": lambda *_: [],
     }
 
 
-def loading_fields(*, is_newer: bool) -> dict[bytes, Value]:
+def loading_fields(write_log: WriteLog, *, is_newer: bool) -> dict[bytes, Value]:
     """Return the fields of `redis` that a library has while it is loaded, without `register_function`."""
     fields: dict[bytes, Value] = {
-        b"log": partial(log, "log" if is_newer else "debug"),
+        b"log": partial(log, "log" if is_newer else "debug", write_log),
         **{name.encode(): float(level) for level, name in enumerate(_LEVELS)},
         **_version_fields(b"REDIS", NAMED_VERSION if is_newer else REDIS_VERSION),
     }
@@ -477,7 +491,7 @@ def set_repl(expected: str, *arguments: Value) -> list[Value]:
     return []
 
 
-def log(word: str, *arguments: Value) -> list[Value]:
+def log(word: str, write: WriteLog, *arguments: Value) -> list[Value]:
     """`redis.log`: see above. `word` is a part of an error text."""
     if len(arguments) < 2:
         raise failure("redis.log() requires two arguments or more.")
@@ -486,4 +500,5 @@ def log(word: str, *arguments: Value) -> list[Value]:
         raise failure("First argument must be a number (log level).")
     if not 0 <= to_integer(level) < len(_LEVELS):
         raise failure(f"Invalid {word} level.")
+    write(to_integer(level), arguments[1:])
     return []
