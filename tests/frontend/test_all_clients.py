@@ -247,7 +247,7 @@ def test_in_redirect_mode_each_member_answers_for_itself(make_cluster):
 
 @pytest.mark.slow
 @pytest.mark.redis
-def test_three_members_answer_like_one_redis(three):
+def test_all_members_answer_like_one_redis(spread):
     def session(operator, worker, bob):
         def ask(call, line):
             return call(*line.encode().split())
@@ -263,4 +263,5 @@ def test_three_members_answer_like_one_redis(three):
 
     with start_redis_server() as port, RespConnection(port) as a, RespConnection(port) as b, RespConnection(port) as c:
         expected = session(a.call, b.call, c.call)
-    assert session(*(three.connect(at=at).call for at in (1, 2, 3))) == expected
+    cluster, far = spread
+    assert session(cluster.connect().call, cluster.connect(at=2).call, far.call) == expected
