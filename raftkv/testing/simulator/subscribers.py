@@ -119,8 +119,13 @@ class Subscribers(SpecialClients, Observer):
             self._subscribe_soon(member)
         self.think(self._subscribe_anywhere)
         if self.scenario.duration_ms > KEPT_MS:
-            pair = self.random.sample(sorted(self.clients.members), 2)
-            self.schedule.after(500_000, self._network.cut, *pair)
+            self.schedule.after(500_000, self._keep_apart, *self.random.sample(sorted(self.clients.members), 2))
+
+    def _keep_apart(self, first: int, second: int) -> None:
+        """Cut a link for longer than messages are kept. The end of any partition may heal it, so this repeats."""
+        if self.clients.working:
+            self._network.cut(first, second)
+            self.schedule.after(20_000, self._keep_apart, first, second)
 
     # ---- members
 
