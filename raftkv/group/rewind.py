@@ -57,14 +57,13 @@ class Rewinder:
         if isinstance(undoing := state.machine.inspection_part, Undoing):
             state.rewind = partial(self._rewind, undoing)
             if stored() is None:
-                with suppress(Exception):  # a subclass's bug is reported when the first snapshot is due
-                    self._keep_in_memory(term=0)
+                self._keep_in_memory(term=0)
 
     def _keep_in_memory(self, term: int) -> None:
         state = self._state
-        self._in_memory = None
-        slices = list(all_slices(state.system_machine.snapshot(), snapshot_slices(state.machine)))
-        self._in_memory = Snapshot(state.meta(term, ""), slices.__iter__)
+        with suppress(Exception):  # a subclass's bug is reported when a snapshot is due
+            slices = list(all_slices(state.system_machine.snapshot(), snapshot_slices(state.machine)))
+            self._in_memory = Snapshot(state.meta(term, ""), slices.__iter__)
 
     def forget_until(self, index: int) -> None:
         """A snapshot with this entry is stored."""
@@ -91,7 +90,6 @@ class Rewinder:
         if state.applied != index - 1:
             raise BrokenInvariant(f"a rewind to entry {index - 1} has ended at {state.applied}")
         if any(at > first for at in state.undone):
-            del snapshot
             self._keep_in_memory(term)
 
     def _restore(self, snapshot: Snapshot, on_progress: Callable[[], None]) -> None:

@@ -6,6 +6,7 @@ from raftkv.commands.replies import OK, Error, Push
 from raftkv.errors import CommandError
 from raftkv.group.state import ReplicatedState
 from raftkv.redis.extensions.views.live import LiveView
+from raftkv.redis.machine import RedisMachine
 from raftkv.testing import Harness
 from tests.support.limits import use_tables_above
 from tests.support.moving import Moving
@@ -219,3 +220,23 @@ def test_the_harness_undoes():
         with pytest.raises(CommandError, match="undone"):
             harness.call(*stopped("redis.call('INCR', 'k') redis.call('PUBLISH', 'c', 'lost')"))
     assert (harness.call("GET", "k"), harness.messages) == (b"2", [])
+
+
+# ---- machines that are built on the Redis machine
+
+
+class WithBadSnapshots(RedisMachine):
+    def snapshot(self):
+        yield from super().snapshot()
+        if self.keyspace.databases[0].values:
+            raise TypeError("a bug")
+
+
+@pytest.mark.internal_errors("TypeError: a bug")
+def test_a_bug_in_the_snapshot_of_a_subclass_stops_no_member(make_cluster):
+    cluster = make_cluster(voters=3, machine_class=f"{__name__}:WithBadSnapshots")
+    client = cluster.connect()
+    for count in (1, 2, 3):
+        assert client.ask("INCR k") == count
+        assert is_undone(client.call(*stopped()))
+    assert_equal(cluster)
