@@ -615,7 +615,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "WATCH",
-        "limited to 10 minutes and 16384 keys at a time, after which EXEC returns null",
+        "limited to 10 minutes, and to 16384 keys for all clients together. Beyond that, EXEC"
+        " [returns null](limits.md#commands-and-values)",
         "watched keys are part of the replicated state; if one is dropped, its transaction fails",
     ),
     KeyDifference(
