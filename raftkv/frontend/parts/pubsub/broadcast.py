@@ -54,7 +54,8 @@ REPORT_INTERVAL_MS: Final = 100
 NAMES_TOLD_MAX: Final = 1_000_000
 """The number of names for which a member keeps the counts of another one. Further names are not counted."""
 
-FORGOTTEN_PER_PASS: Final = 5000
+FORGOTTEN_PER_PASS: Final = 200
+"""If the leader has gone, each message of the election waits for one pass."""
 
 
 class OtherMember(msgspec.Struct, kw_only=True, eq=False):
