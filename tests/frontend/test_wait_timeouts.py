@@ -1,5 +1,7 @@
 """A blocking command never replies null while a job is queued for it, although its member may be behind."""
 
+import re
+
 import pytest
 
 from raftkv.commands.failures import NO_QUORUM, recognize
@@ -108,15 +110,34 @@ def test_a_timeout_on_an_empty_queue_takes_no_log_entry(cluster, shards):
         cluster.add_group(2, [4, 5, 6])
         assert cluster.connect().ask(SPREAD) == OK
     client = cluster.connect(at=2)
-    client.pipeline(*SETUP, "RPUSH few a")
+    client.pipeline(*SETUP)
     for name in "st":  # otherwise XREADGROUP writes that it has seen its consumer
         client.ask(f"XREADGROUP GROUP g c STREAMS {name} >")
     cluster.advance(100)
     applied = [replica.applied for replica in cluster.replicas.values()]
-    for pop in QUEUES if shards == 1 else ["XREAD BLOCK 100 STREAMS s t $ $"]:
+    for pop in QUEUES if shards == 1 else ["XREAD BLOCK 100 STREAMS s t $ $"]:  # for other shards, a first try writes
         assert client.ask(pop) == NULL_ARRAY, pop
     assert [replica.applied for replica in cluster.replicas.values()] == applied
     assert leftovers(cluster).keys() == {"connected_clients"}
+
+
+@pytest.mark.long
+def test_the_read_takes_no_log_entry_in_another_shard(groups):
+    client = groups.connect(at=2)
+    assert client.ask(SPREAD) == OK
+    client.pipeline(*SETUP)
+    for pop in QUEUES:
+        client.send(words(pop))
+        groups.advance(50)
+        applied = [replica.applied for replica in groups.replicas.values()]
+        assert client.wait() == NULL_ARRAY, pop
+        assert [replica.applied for replica in groups.replicas.values()] == applied, pop
+
+
+def test_the_read_counts_as_no_command(cluster):
+    client = cluster.connect(at=2)
+    assert client.ask("BRPOP a b c 0.1") == NULL_ARRAY
+    assert re.findall(rb"cmdstat_(\w+):calls=(\d+)", client.ask("INFO commandstats")) == [(b"brpop", b"1")]
 
 
 def test_a_queue_with_too_few_jobs_gives_null(cluster):
