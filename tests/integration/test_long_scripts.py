@@ -75,7 +75,7 @@ def test_a_partial_write_is_in_log_metrics_and_status(tmp_path: Path) -> None:
             client("EVAL", script, 0)
         wait_until("it is logged", lambda: subject in member.log_text())
         assert "raftkv_partial_writes_total 1" in ask(port, "/metrics")[1]
-        wait_for(member, "status", "has a partial write", sha_of(script).decode())
+        wait_for(member, "status", "has undone a partial write", sha_of(script).decode())
         assert client("SCRIPT", "SHOW", sha_of(script)) == script
         client("CONFIG", "SET", "script-steps-max", 0)
         client("CONFIG", "RESETSTAT")
