@@ -340,7 +340,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EXEC",
-        "rejected before its first write if it is [too much work](limits.md#transactions)",
+        "rejected, with nothing written, if it is [too much work](limits.md#transactions) or meets another limit",
         "a transaction blocks all other clients",
     ),
     KeyDifference(
@@ -368,7 +368,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "EVAL, EVALSHA, FCALL",
-        "a script is aborted, keeping its writes, if its work or memory is [out of proportion](limits.md#scripts) to "
+        "a script is aborted and undone if its work or memory is [out of proportion](limits.md#scripts) to "
         "its input and data. In Redis, the script continues and clients get BUSY until SCRIPT KILL",
         "every member runs every script, so an infinite loop would stall them all",
     ),

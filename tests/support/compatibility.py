@@ -31,7 +31,7 @@ MAIN_DIFFERENCES = """\
 - **Followers report that they are replicas,** although they accept writes. Some clients need
   [a setting](../guides/clients.md#load-balancers).
 - **Memory is [limited by default](../operations/memory.md),** and `maxmemory` counts the whole process.
-- **A script cannot be killed.** It is aborted, and keeps its writes, if its work is
+- **A script cannot be killed.** It is aborted and undone if its work is
   [out of proportion](limits.md#scripts) to its input and data.
 - **Commands and transactions have [limits of size and work](limits.md#commands-and-values),** and `WATCH` expires.
 - **Unordered replies come in another order,** such as those of `KEYS`, `SCAN`, `SMEMBERS` and Lua's `pairs()`.
