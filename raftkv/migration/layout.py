@@ -63,7 +63,7 @@ def is_out_of_reach(error: CommandError) -> bool:
     """Whether something was refused because its keys are in other groups or slots.
 
     This searches the text, because the refusal may be quoted in the error of a script or a transaction."""
-    return error.code == "CROSSSLOT" or any(text in str(error) for text in (ACROSS_GROUPS, IS_SPREAD, COPIES_TOO_MUCH))
+    return any(text in str(error) for text in ("CROSSSLOT ", ACROSS_GROUPS, IS_SPREAD, COPIES_TOO_MUCH))
 
 
 def databases_named(database: int, args: list[bytes]) -> tuple[int, int]:

@@ -308,8 +308,9 @@ def test_times_to_live_are_corrected_if_info_misses_keys_that_move(cluster, monk
 
 def test_a_script_that_leaves_its_slot_stops_the_import(cluster, spread):
     spread(0)
-    with pytest.raises(InvalidRequest, match=r"refused command EVAL: CROSSSLOT.* cannot go on"):
-        trio.run(follow, cluster.at, "EVAL redis.call('incr','b') 1 a")
+    with pytest.raises(InvalidRequest, match=r"cannot take the source's EVAL .*CROSSSLOT.* nothing from it on"):
+        trio.run(follow, cluster.at, "SET c 1", "EVAL redis.call('incr','a')redis.call('incr','b') 1 a", "SET d 1")
+    assert ask(cluster.client, 0, "MGET", *"abcd") == [None, None, b"1", None]
 
 
 @pytest.mark.long
