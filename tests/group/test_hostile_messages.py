@@ -103,6 +103,8 @@ MESSAGES: dict[type, st.SearchStrategy[Any]] = {
     peer.ForwardReply: st.builds(
         peer.ForwardReply, u63, st.lists(st.binary(max_size=3), max_size=2), st.booleans(), st.booleans()
     ),
+    peer.MessagesBeforeForward: st.builds(peer.MessagesBeforeForward, number, number),
+    peer.MessagesBeforeReply: st.builds(peer.MessagesBeforeReply, number),
     peer.ForwardRefused: st.builds(peer.ForwardRefused, u63, st.none() | u63),
     peer.ForwardsAbandoned: st.builds(peer.ForwardsAbandoned, st.lists(u63, max_size=3)),
     peer.ForwardUnknown: st.builds(peer.ForwardUnknown, u63, st.text(max_size=3)),
