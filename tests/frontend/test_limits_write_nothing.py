@@ -12,7 +12,17 @@ from raftkv.redis.engine.limits import NOTHING_WRITTEN
 from raftkv.sharding.transactions import limits
 from raftkv.sharding.transactions.sequencer import Sequencer
 from tests.redis_machine.casework import words
-from tests.support.limit_cases import BLOBS, DATA, OF_LUA, OF_SCRIPTS, OF_TRANSACTIONS, STEPS_MAX, lower_limits, script
+from tests.support.limit_cases import (
+    BLOBS,
+    DATA,
+    OF_LUA,
+    OF_SCRIPTS,
+    OF_TRANSACTIONS,
+    STEPS_MAX,
+    TOO_MUCH_MEMORY,
+    lower_limits,
+    script,
+)
 from tests.support.moving import SPREAD, Moving
 from tests.support.replies import says
 
@@ -68,16 +78,23 @@ def check_members(cluster, client, new_keys=0):
         assert len({(each.machine.state_hash(), sum(each.system_machine.digests())) for each in replicas}) <= 1
 
 
+def named(argv, name):
+    return [argv[0], argv[1] + f" --{name}".encode(), *argv[2:]]
+
+
 def try_each_limit(call_all, *, is_sharded):
-    """Each case has keys of its own choice, because the leader refuses the retries of an undone command."""
+    """Each case has its own text or key, because the leader refuses the retries of an undone command."""
     for name, ([argv], text) in OF_SCRIPTS.items():
-        assert says(call_all([[argv[0], argv[1] + f" --{name}".encode(), *argv[2:]]])[0], text, WRITES_UNDONE), name
+        assert says(call_all([named(argv, name)])[0], text, WRITES_UNDONE), name
     for name, (commands, text) in OF_TRANSACTIONS.items():
         own = [b"INCR", b"{a}" + name.encode()]
         assert says(call_all(transaction(own, *commands, COUNT))[-1], "EXECABORT", text, WRITES_UNDONE), name
         if is_sharded:
             own[1] += b" across"
             assert says(call_all(transaction(ELSEWHERE, own, *commands))[-1], "EXECABORT", text), name
+    assert call_all([words("CONFIG SET script-steps-max 0")]) == [OK]
+    assert says(call_all([TOO_MUCH_MEMORY])[0], "table.concat", WRITES_UNDONE)
+    assert says(call_all(transaction(ELSEWHERE, TOO_MUCH_MEMORY))[-1], "EXECABORT", "table.concat")
 
 
 def test_one_shard(make):
@@ -112,13 +129,29 @@ def test_during_moves(make):
     check_members(cluster, client, new_keys=100)
 
 
+def test_an_undeclared_key_during_a_move(make):
+    cluster, client = make(2)
+    client.ask("MSET " + " ".join(f"key{number} 1" for number in range(1000)))
+    moving = Moving(cluster, seed=1)
+    while not moving.moves:
+        moving.step()
+    for _ in range(300):
+        moving.step()
+    assert says(moving.call_all(client, [UNDECLARED])[0], "undeclared key 'other'", WRITES_UNDONE)
+    assert moving.moves == 1
+    cluster.advance(5000)
+    check_members(cluster, client, new_keys=1000)
+
+
 def test_a_session_keeps_the_error(make):
     cluster, client = make(1)
     session = client.ask("RAFT.SESSION OPEN")
-    once = [b"RAFT.ONCE", b"%d" % session, b"1", *OF_SCRIPTS["steps"].commands[0]]
-    error = client.call(*once)
-    assert says(error, WRITES_UNDONE)
-    assert client.call(*once) == error
+    for number, (name, ([argv], text)) in enumerate(OF_SCRIPTS.items(), 1):
+        once = [b"RAFT.ONCE", b"%d" % session, b"%d" % number, *named(argv, name)]
+        own = cluster.connect(at=2)
+        error = own.call(*once)
+        assert says(error, text, WRITES_UNDONE), name
+        assert own.call(*once) == error
     check_members(cluster, client)
 
 
@@ -146,6 +179,13 @@ def test_a_read_on_copies_is_refused_with_the_writes_of_its_transaction(sharded,
     cluster, client = sharded
     monkeypatch.setattr(limits, "COPY_BYTES_MAX", 10_000)
     assert says(execute(client, ELSEWHERE, read, words("DEL {a}set {a}medium")), "EXECABORT", text)
+    check_members(cluster, client)
+
+
+@pytest.mark.parametrize("line", ["MOVE {a}set 1", "COPY {a}set {a}copy DB 1"])
+def test_a_command_that_needs_a_whole_database(sharded, line):
+    cluster, client = sharded
+    assert says(execute(client, ELSEWHERE, COUNT, words(line)), "EXECABORT")
     check_members(cluster, client)
 
 

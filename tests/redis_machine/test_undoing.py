@@ -23,6 +23,7 @@ from tests.support.limit_cases import (
     OF_SCRIPTS,
     OF_TRANSACTIONS,
     STEPS_MAX,
+    TOO_MUCH_MEMORY,
     blobs,
     calling,
     lower_limits,
@@ -94,18 +95,23 @@ def test_a_script(members, name):
 
 def test_the_memory_of_a_script(members):
     members.call(configure_command({"script_steps_max": 0}))
-    reply = members.call(
-        script("redis.call('INCR', KEYS[1]) local s = ('x'):rep(1e6) while true do local _ = s .. 'y' end")
-    )
-    assert says(reply, "table.concat", WRITES_UNDONE)
+    assert says(members.call(TOO_MUCH_MEMORY), "table.concat", WRITES_UNDONE)
     assert not members.written
 
 
-def test_a_function(members):
-    function = "function(keys) redis.call('INCR', keys[1]) while true do end end"
-    text = f"#!lua name=library\nredis.register_function('f', {function})"
-    members.call([b"FUNCTION", b"LOAD", text.encode()])
-    assert says(members.call(words("FCALL f 1 {a}count")), "script-steps-max", WRITES_UNDONE)
+@pytest.mark.parametrize("name", OF_SCRIPTS)
+def test_a_function(members, name):
+    [(_, body, *arguments)], text = OF_SCRIPTS[name]
+    library = b"#!lua name=library\nredis.register_function('f', function(KEYS, ARGV) %b end)" % body
+    assert members.call([b"FUNCTION", b"LOAD", library]) == b"library"
+    assert says(members.call([b"FCALL", b"f", *arguments]), text, WRITES_UNDONE)
+    assert not members.written
+
+
+@pytest.mark.parametrize("name", sorted(OF_COMMANDS.keys() - {"JSON", "SORT", "extension value"}))
+def test_a_call_from_an_extension(members, name):
+    [argv], text = OF_COMMANDS[name]
+    assert says(members.call([b"BLOBS.CALL", argv[0], b"{a}count", *argv[1:]]), text, WRITES_UNDONE)
     assert not members.written
 
 

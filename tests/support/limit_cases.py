@@ -38,6 +38,12 @@ def store(db: raftkv.DatabaseHandle, count_key: bytes, key: bytes, size: int) ->
     db.put(key, Blob(size))
 
 
+@blobs.write(name="blobs.call")
+def call(db: raftkv.DatabaseHandle, name: str, count_key: bytes, *keys: bytes) -> None:
+    db.call("INCR", count_key)
+    db.call(name, *keys)
+
+
 def lower_limits(monkeypatch):
     lower_transaction_limits(monkeypatch)
     monkeypatch.setattr(script_store, "SCRIPTS_BYTES_MAX", 5000)
@@ -90,6 +96,9 @@ OF_LUA = {
     "result": ("local t = {} t[1] = t return t", "at most 100 levels"),
 }
 """Name -> the end of a script, and a part of its error."""
+
+TOO_MUCH_MEMORY = script("redis.call('INCR', KEYS[1]) local s = ('x'):rep(1e6) while true do local _ = s .. 'y' end")
+"""With STEPS_MAX, its steps would end first."""
 
 OF_COMMANDS = {
     "repeated work": Limit([words("ZUNIONSTORE {a}union 5" + " {a}set" * 5)], "repeat too much work"),

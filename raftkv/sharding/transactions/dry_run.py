@@ -8,12 +8,13 @@ are those that depend on it (`dependents_of`).
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import compress
 
 import msgspec
 
+from raftkv.commands.command import Command
 from raftkv.commands.replies import Error
 from raftkv.machine.envelope import decode_envelope, name_in_effects, queued_in, unwrap
 from raftkv.machine.internal_commands import Pin, exec_command
@@ -110,12 +111,17 @@ def _commands_of(branch: RoundBranch) -> list[list[bytes]]:
     return [command for argv in branch.commands for command in queued_in(argv)]
 
 
+def has_limit_without_cost(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
+    """Whether a transaction can meet a limit although its commands have no cost. A spread database refuses MOVE."""
+    return have_shared_limit(specs, commands) or any(argv[0].lower() == b"move" for argv in commands)
+
+
 def _can_meet_limits(keyspace: Keyspace, branch: RoundBranch, commands: list[list[bytes]]) -> list[bool]:
     """Tell this for each command. One of a pipeline fails alone and before it writes, so it does not count."""
     known = keyspace.registry.commands
     if not decode_envelope(branch.commands[0]).is_transaction:
         return [False] * len(commands)
-    if have_shared_limit(known, commands):
+    if has_limit_without_cost(known, commands):
         return [True] * len(commands)
     if is_light(keyspace, commands):
         return [False] * len(commands)

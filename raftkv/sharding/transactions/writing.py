@@ -13,10 +13,10 @@ from raftkv.commands.replies import Reply
 from raftkv.group.part import Tick
 from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, union
-from raftkv.redis.transaction_reads import have_shared_limit
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, system_request
+from raftkv.sharding.transactions.dry_run import has_limit_without_cost
 from raftkv.sharding.transactions.entries import (
     AGAIN,
     WATCH_FAILED,
@@ -33,10 +33,10 @@ from raftkv.sharding.transactions.splitting import SplitRequest, with_replies
 from raftkv.wire.resp_values import error_in, value_of
 
 
-def _may_be_too_much(request: SplitRequest, group: int) -> bool:
-    """Whether a group has so many commands of a transaction that it may refuse them."""
+def _may_be_refused(request: SplitRequest, group: int) -> bool:
+    """Whether a group may refuse its part of a transaction, even if no command of it is long."""
     specs, commands = request.placement.keys.commands, request.of_group[group].commands
-    return not request.is_pipeline and (needs_admission(specs, commands) or have_shared_limit(specs, commands))
+    return not request.is_pipeline and (needs_admission(specs, commands) or has_limit_without_cost(specs, commands))
 
 
 class WriteBatch:
@@ -90,7 +90,7 @@ class WriteBatch:
         names = set[bytes]().union(*[each.names for each in requests.values()])
         may_be_long = any(name in self._system.machine.long_commands for name in names)  # FCALL is among them
         is_plain = not (
-            first.has_watches or may_be_long or any(_may_be_too_much(each, group) for each in requests.values())
+            first.has_watches or may_be_long or any(_may_be_refused(each, group) for each in requests.values())
         )
         received = None if group == routes.number else routes.remote_group(group).applied
         address = ReplyAddress(routes.group.node.id, self._number, first.request.responder.resp3, received)
