@@ -375,8 +375,8 @@ DIFFERENCES: Final = (
     KeyDifference(
         "scripts",
         "`pairs()`, cjson and cmsgpack iterate in insertion order. `#` may differ for arrays with holes. The call "
-        "depth is limited to 400, and a loop with closures counts as a call. `os.clock` counts steps, KEYS is sorted, "
-        "and `redis.log` does nothing. Functions such as `math.log10` may differ in the last of 17 digits",
+        "depth is limited to 400, and a loop with closures counts as a call. `os.clock` counts steps, and KEYS is "
+        "sorted. Functions such as `math.log10` may differ in the last of 17 digits",
         "scripts must be deterministic",
     ),
     KeyDifference(
