@@ -45,6 +45,11 @@ class UndoLimits:
 
         self._settings: object = None
 
+    def last_attempt_in(self, commands: list[list[bytes]]) -> int | None:
+        """Return the position of the last command of a kind that can be undone."""
+        positions = reversed(range(len(commands)))
+        return next((at for at in positions if commands[at] and self._undoing.call_of(commands[at]) is not None), None)
+
     def pause_call(self, command: list[bytes], database: int, taken_ms: int) -> None:
         self._calls[database, self._undoing.call_of(command)] = self._begin_pause(taken_ms)
 

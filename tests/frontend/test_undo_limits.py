@@ -122,3 +122,15 @@ def test_a_session_repeats_its_first_reply(cluster):
     assert is_undone(once(2, "bad"))
     assert says(once(3, "bad"), "with the same keys")
     assert (client.ask("GET k"), undos(cluster)) == (b"1", 1)
+
+
+def test_a_system_command_in_the_same_entry_does_not_take_the_pause(make_cluster):
+    cluster = make_cluster()
+    slow_down_undos(cluster, cluster.replicas[1])
+    client = cluster.connect()
+    session = b"%d" % client.ask("RAFT.SESSION OPEN")
+    assert client.call(*call("k", "good")) == b"done"  # a new script gets an entry of its own
+    client.send(call("k"), [b"RAFT.SESSION", b"KEEPALIVE", session])
+    assert is_undone(client.receive())
+    assert client.receive() == OK
+    assert says(client.call(*call("k")), "with the same keys")

@@ -60,8 +60,10 @@ class Undos(Part):
         subject, error = context.undone.subject, context.undone.error
         self.group.state.meter.note_partial_write(PartialWrite(subject, error, context.index, context.date_ms, True))
         self._snapshots.shorten_replay()
-        position = sum(reply is not DEFERRED for reply in replies) - 1
-        if position < 0 or context.index <= self.group.stored_index:
+        # The machine defers all commands after the undone one, but the system machine executes its own.
+        executed = batch.commands[: sum(reply is not DEFERRED for reply in replies)]
+        position = self._limits.last_attempt_in(executed)
+        if position is None or context.index <= self.group.stored_index:
             return
         command = batch.commands[position]
         self._limits.pause_call(command, batch.databases.get(position, 0), taken_ms)
