@@ -266,11 +266,13 @@ def test_a_dry_run_sees_the_earlier_transactions_of_its_round(sharded):
 
 
 def test_a_transaction_is_left_out_with_the_one_on_which_its_dry_run_depends(sharded):
+    """Only one has a script, because two new scripts would not share a round."""
     cluster, client = sharded
-    refused = words("EVAL redis.call('GET','other') 1 {b}count")
-    replies = post_together(cluster, [refused, SET_FLAG], [words("INCR {c}other"), NEEDS_FLAG])
-    assert all(says(each, "undeclared key") for each in replies)
-    check_members(cluster, client)
+    client.ask("SETRANGE {b}long 2000 x")
+    first, second = post_together(cluster, [words("DUMP {b}long"), SET_FLAG], [words("INCR {c}other"), NEEDS_FLAG])
+    assert says(first, "too long for DUMP")
+    assert says(second, "undeclared key")
+    check_members(cluster, client, new_keys=1)
 
 
 def test_scripts_on_one_key_share_a_round(sharded):
