@@ -8,7 +8,8 @@ the client yet. So a linearizable read checks whether anything is there for it::
     the read fails       the client stops waiting, and gets the error
 
 The Redis machine answers the internal read AWAIT for each key, in whichever shard has it. For any other machine, this
-member applies the log up to the read index, and then asks its own state. Neither needs a log entry.
+member applies the log up to the read index, and then asks its own state. Neither needs a log entry, unless a
+cross-shard transaction has locked the key: AWAIT then goes through the log, like any other read.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import msgspec
 
 from raftkv.commands.command import READ
 from raftkv.commands.failures import NO_QUORUM, Failure
-from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.commands.replies import Encoded, Error, Reply, unknown_command
 from raftkv.errors import Fatal
 from raftkv.group.part import Part, Tick
 from raftkv.group.read_index import read_index_request
@@ -105,14 +106,17 @@ class WaitTimeouts(Part):
         if size_bytes > WAITER_BYTES_MAX:  # each probe repeats the name of a consumer group
             return self._end(client, TOO_LONG_TO_WAIT)
         databases = dict.fromkeys(range(len(probes)), client.database) if client.database else IN_DATABASE_0
-        responder = _Probing(partial(self._on_probed, client, command))
+        responder = _Probing(partial(self._on_probed, client, command, probes))
         return self._route(Request(READ, probes, databases, size_bytes, responder, INTERNAL))
 
-    def _on_probed(self, client: _Client, command: list[bytes], replies: Sequence[Reply]) -> None:
-        """A member of 0.16.0 does not know this read. Its error is no `Failure`, and counts as an empty queue."""
-        failure = next((error for error in map(error_in, replies) if isinstance(error, Failure)), None)
-        if failure is not None:
-            self._end(client, failure)
+    def _on_probed(
+        self, client: _Client, command: list[bytes], probes: list[list[bytes]], replies: Sequence[Reply]
+    ) -> None:
+        """A member of 0.16.0 does not know this read. That error alone counts as an empty queue."""
+        errors = zip(map(error_in, replies), probes, strict=False)
+        error = next((error for error, probe in errors if error and error != unknown_command(probe)), None)
+        if error is not None:
+            self._end(client, error)
         elif any(value_of(reply) == 1 for reply in replies):
             self._repeat(client)
         elif is_once(client.command) and self._replica.keys.are_here(command, client.database):

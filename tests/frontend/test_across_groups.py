@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import REPLY_TOO_LARGE
-from raftkv.commands.replies import NULL_ARRAY, OK
+from raftkv.commands.replies import NULL_ARRAY, OK, Error
 from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
 from raftkv.redis.engine.locks import KeySet, Locks
@@ -343,6 +343,15 @@ def test_a_watched_key_does_not_expire_while_it_is_locked(three, gate, commits) 
     assert [client.wait() for _ in range(3)][-1] == ([1] if commits else NULL_ARRAY)
     three.advance(20)
     assert client.ask("EXISTS b") == commits
+
+
+def test_a_timeout_gives_the_error_if_the_read_of_a_locked_queue_is_refused(three, gate) -> None:
+    worker, refusal = send(three, 2, "BLPOP b 0.1"), Error("ERR no writes")
+    gate.run_until(Commit, three.connect(at=3), "DEL a b")
+    three.advance(200)
+    three.replicas[1].group.admission.checks.append(lambda _, argv: refusal if argv[0] == b"BLPOP" else None)
+    gate.open()
+    assert worker.wait() == refusal
 
 
 def test_locks_are_in_snapshots(three, gate) -> None:
