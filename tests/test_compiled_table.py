@@ -106,7 +106,7 @@ def test_each_value_comes_back_with_its_type(copies_strings):
         assert {(type(each), repr(each)) for each in reads} == {(type(value), repr(value))}
         assert (view[b"k"], list(view.items())) == (before, [(b"k", before)])
         is_copied = copies_strings and type(value) is bytes and len(value) <= tables.COPIED_BYTES_MAX
-        has_object = not is_copied and not (type(value) is int and 0 <= value < 2**62)
+        has_object = not is_copied and not (type(value) is int and -(2**61) <= value < 2**61)
         assert (table.bare_bytes(b"k") is None) == has_object
         assert table[b"k"] is value or not has_object
         before = value

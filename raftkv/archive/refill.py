@@ -100,8 +100,8 @@ def steps_of(
         return
     catalog = catalog or restored.catalog
     for portion, names in _portions([name for name in restored.values if name in share], slots):
-        time_ms = now_ms()
-        alive = (name for name in names if restored.expires.get(name, time_ms) >= time_ms)
+        time_ms, running_ms = now_ms(), restored.keyspace.now.running_ms
+        alive = (name for name in names if running_ms(restored.expires.get(name, time_ms)) >= time_ms)
         for chunk in chunks_of(restored, alive, CHUNK_SIZE, now_ms):
             yield Refill((move_id, sender, next(counts)), chunk)
         has_catalog = CATALOG_KEY in share & Share.of({b"": (), prefix: portion})

@@ -26,6 +26,7 @@ from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, o
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine.catalog import EMPTY_CATALOG
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.deadlines import date_of
 from raftkv.redis.engine.locks import KeySet
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.machine import RedisMachine
@@ -161,7 +162,7 @@ def preview(
     """Tell `on_key` what an import would do with each key."""
 
     def outcome(db: Database, key: bytes, *, exists: bool) -> KeyOutcome:
-        if key in db.expires and db.expires[key] + keyspace.date_ahead_ms <= now_ms:
+        if key in db.expires and date_of(db.expires[key], keyspace.date_ahead_ms) <= now_ms:
             return KeyOutcome.EXPIRED
         if not exists:
             return KeyOutcome.WRITTEN

@@ -94,7 +94,7 @@ cdef void *zeros(size_t size) except NULL:
 
 cdef enum:  # The lowest two bits of a word tell its form. In an address, they would be zero.
     OBJECT = 0  # the address of an object
-    NUMBER = 1  # an integer from 0 to 2 ** 62 - 1, in the other bits
+    NUMBER = 1  # an integer from -2 ** 61 to 2 ** 61 - 1, in the other bits
     INLINE = 2  # the length of a string in the rest of the lowest byte, and its bytes in the seven higher ones
     BLOCK = 3  # the address of one byte with the length of a string, which follows it
     FORM_BITS = 2
@@ -130,8 +130,8 @@ cdef inline uint64_t word_of(value, bint copies_strings) except 0:
             memcpy(block + 1, text, length)
             return <uint64_t><uintptr_t>block | BLOCK
     elif type(value) is int:
-        word = <uint64_t>PyLong_AsLongLongAndOverflow(value, &overflow)  # -1 if it overflows
-        if not word >> 64 - FORM_BITS:
+        word = <uint64_t>PyLong_AsLongLongAndOverflow(value, &overflow)
+        if not overflow and <long long>(word << FORM_BITS) >> FORM_BITS == <long long>word:
             return word << FORM_BITS | NUMBER
     Py_XINCREF(<PyObject *>value)
     return <uintptr_t><PyObject *>value
@@ -144,7 +144,7 @@ cdef inline object value_in(uint64_t word):
     if word & FORM_MASK == OBJECT:
         return <object>address_in(word)
     if word & FORM_MASK == NUMBER:
-        return <long long>(word >> FORM_BITS)
+        return <long long>word >> FORM_BITS
     if word & FORM_MASK == BLOCK:
         return PyBytes_FromStringAndSize(<char *>block + 1, block[0])
     for at in range(8):

@@ -1,7 +1,7 @@
 """The two times of the log. The leader chooses both for each entry.
 
-The *running time* decides when keys, fields, sessions and the deadlines of a state machine expire. It begins as Unix
-time, and then follows monotonic clocks. So setting a clock can neither expire a key early nor keep it alive.
+The *running time* decides when TTLs, sessions and the deadlines of a state machine expire. It begins as Unix
+time, and then follows monotonic clocks. So setting a clock can neither shorten a time to live nor extend it.
 
 **The rule.** Between two committed entries, the running time advances by no more than the real time does, apart from
 the drift of clocks. So a time to live lasts at least its length from the moment when the client sent the command. It
@@ -218,16 +218,18 @@ class LogTime:
         self.proposed_ms = 0  # so may the entries that it proposed when it led before
         self.date_ahead_ms = self.applied_date_ahead_ms
         self.date_lag_ms = self.applied_date_lag_ms
-        self.correct_date(wall_ahead_ms)
+        self.correct_date(wall_ahead_ms, wall_ahead_ms_min)
         return floor(ahead_ms - proven_ms) if self.applied_ms else 0
 
     # ---- the times of new entries
 
-    def correct_date(self, wall_ahead_ms: int) -> None:
+    def correct_date(self, wall_ahead_ms: int, wall_ahead_ms_min: int) -> None:
         """The best wall-clock time that this leader knows is `wall_ahead_ms` ahead of its monotonic clock. Use it for
-        new entries, if their wall-clock time would be too wrong otherwise."""
-        right_ms = wall_ahead_ms - floor(self._bound.ahead_ms)
-        if right_ms + ROUNDING_MS == self.date_ahead_ms + self.date_lag_ms - ROUNDING_MS:
+        new entries, if their wall-clock time would be too wrong otherwise. The date does not jump forward beyond
+        `wall_ahead_ms_min`, because one wrong clock would then expire keys with absolute deadlines."""
+        own_ms, present_ms = floor(self._bound.ahead_ms), self.date_ahead_ms + self.date_lag_ms - ROUNDING_MS
+        right_ms = min(wall_ahead_ms - own_ms, max(wall_ahead_ms_min - own_ms, present_ms))
+        if right_ms == present_ms - ROUNDING_MS:
             return  # rounding alone must not set the present back
         if abs(right_ms - self.date_ahead_ms) > DATE_ERROR_MS_MAX:
             self.date_ahead_ms = right_ms

@@ -269,7 +269,8 @@ class KeyEvictor(Evictor):
         """Return a number that is lower for a key that should be deleted earlier."""
         if self._keyspace.use is not None:
             return self._keyspace.use.rank(key)
-        return database.expires[key] if self._settings.eviction_policy == "volatile-ttl" else 0
+        is_by_ttl = self._settings.eviction_policy == "volatile-ttl"
+        return self._keyspace.now.running_ms(database.expires[key]) if is_by_ttl else 0
 
 
 class _Listing:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 from raftkv.machine.internal_commands import Pin
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.deadlines import Dates
 
 
 def next_pin(keyspace: Keyspace, seed: int) -> Pin:
@@ -33,4 +34,5 @@ def pinned(keyspace: Keyspace, pin: Pin) -> Iterator[None]:
 def _use(keyspace: Keyspace, pin: Pin) -> None:
     keyspace.log_time_ms = keyspace.clock_ms = pin.time_ms
     keyspace.date_ahead_ms, keyspace.date_lag_ms = pin.date_ahead_ms, pin.date_lag_ms
+    keyspace.dates = Dates(pin.date_ahead_ms + pin.date_lag_ms, keyspace.dates.stopped)
     keyspace.script_time_us, keyspace.script_seed = pin.script_time_us, pin.seed

@@ -72,7 +72,7 @@ def put_back(db: Database, ticket: int, command: list[bytes], push: Callable[[],
         return PURGED
     if exists or delivery is None or delivery.deadline_ms is None:
         return push()
-    if delivery.deadline_ms <= db.keyspace.log_time_ms:
+    if db.keyspace.has_reached(delivery.deadline_ms):
         return PURGED
     reply = push()
     if key in db.values:

@@ -33,8 +33,9 @@ class ReadDeadlines:
                 if db.hashes.count and type(db.values.get(word)) is ExpiringHash:
                     return now_ms
                 deadline_ms = db.expires.get(word)
-                if deadline_ms is not None and last_ms < deadline_ms <= now_ms:
-                    last_ms = deadline_ms
+                if deadline_ms is not None and deadline_ms <= now_ms:
+                    time_ms = keyspace.now.running_ms(deadline_ms)
+                    last_ms = time_ms if last_ms < time_ms <= now_ms else last_ms
         return last_ms
 
 

@@ -56,6 +56,7 @@ from raftkv.machine.digests import hash_number, new_hash, part_hash
 from raftkv.machine.subscribers import NameKind, SubscriberUpdate
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog, CatalogEntries
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.deadlines import Dates
 from raftkv.redis.engine.deliveries import Delivery
 from raftkv.redis.engine.extension_settings import ExtensionSettings
 from raftkv.redis.engine.notifier import StreamSetting
@@ -171,6 +172,7 @@ Record = (
     | Delivery
     | Scripts
     | ScriptTime
+    | Dates
     | StoredSubscribers
     | StoredCatalog
     | ShortStrings
@@ -262,6 +264,8 @@ def _optional_records(keyspace: Keyspace) -> list[Record]:
         records.append(ExtensionSettings(keyspace.extension_settings))
     if keyspace.script_time_us:
         records.append(ScriptTime(keyspace.script_time_us))
+    if keyspace.dates != Dates():  # never before ABSOLUTE_DEADLINES_SINCE
+        records.append(keyspace.dates)
     return records
 
 
@@ -523,6 +527,8 @@ class _Reader:
             self._space.stream_setting = record
         elif isinstance(record, ExtensionSettings):
             self._space.extension_settings = record.values
+        elif isinstance(record, Dates):
+            self._space.dates = record
         elif isinstance(record, ScriptTime):
             self._space.script_time_us = record.time_us
         elif isinstance(record, StoredSubscribers):

@@ -1,4 +1,4 @@
-"""The present, as clients see it, follows the leader's wall clock."""
+"""The present, as clients see it, and absolute deadlines follow the wall clock."""
 
 import pytest
 
@@ -64,3 +64,59 @@ def test_an_idle_cluster_writes_one_entry_for_a_new_date(cluster):
     before = cluster.replicas[1].applied
     set_clocks(cluster, 50)
     assert cluster.replicas[1].applied == before + 1
+
+
+def set_both_kinds(cluster, client):
+    """Return the date of the absolute deadlines. With two shards, the tag b stays in the first one."""
+    at_ms = cluster.now_ms + HOUR_MS
+    client.pipeline(
+        f"SET {{a}}token 1 PXAT {at_ms}", f"HSETEX {{a}}hash PXAT {at_ms} FIELDS 1 f 1", "SET {a}lock 1 EX 3600"
+    )
+    return at_ms
+
+
+@pytest.mark.parametrize("member", [1, 2])
+def test_an_absolute_deadline_holds_after_the_machines_have_slept(cluster, member):
+    client = cluster.connect(at=member)
+    at_ms = set_both_kinds(cluster, client)
+    hand_over(cluster, client, 3)
+    set_clocks(cluster, HOUR_MS // 2)
+    assert client.pipeline("PEXPIRETIME {a}token", "HPEXPIRETIME {a}hash FIELDS 1 f") == [at_ms, [at_ms]]
+    assert abs(client.ask("PTTL {a}token") - (at_ms - cluster.now_ms - HOUR_MS // 2)) <= 1
+    set_clocks(cluster, 8 * HOUR_MS)
+    assert client.ask("KEYS *") == [b"{a}lock"]
+    assert client.ask("TTL {a}lock") > 3500
+
+
+@pytest.mark.parametrize("voters", [2, 3])
+def test_one_clock_that_is_ahead_expires_nothing(voters):
+    cluster = Cluster(voters=voters)
+    try:
+        client = cluster.connect()
+        set_both_kinds(cluster, client)
+        set_clocks(cluster, 8 * HOUR_MS, members=[1])
+        for member in (2, 1):
+            hand_over(cluster, client, member)
+            assert client.ask("INCR calls") > 0
+        assert client.ask("EXISTS {a}token {a}hash {a}lock") == 3
+    finally:
+        cluster.close()
+
+
+@pytest.mark.parametrize("moves_slots", [True, False])
+def test_deadlines_keep_their_kind_in_another_shard(cluster, moves_slots):
+    cluster.add_group(2, [4])
+    client, move = cluster.connect(), "RAFT.GROUP MOVE 0 2 SLOTS 8000 16383"
+    cluster.advance(1000)
+    if not moves_slots:
+        assert client.ask(move) == OK
+    at_ms = set_both_kinds(cluster, client)
+    cluster.advance(500)
+    if moves_slots:
+        assert client.ask(move) == OK
+    else:
+        assert client.pipeline(*(f"RENAME {{a}}{key} {{b}}{key}" for key in ("token", "hash", "lock"))) == [OK] * 3
+    token, with_field, lock = (f"{{{'a' if moves_slots else 'b'}}}{key}" for key in ("token", "hash", "lock"))
+    assert client.pipeline(f"PEXPIRETIME {token}", f"HPEXPIRETIME {with_field} FIELDS 1 f") == [at_ms, [at_ms]]
+    set_clocks(cluster, 8 * HOUR_MS, members=range(1, 5))
+    assert [client.ask(f"EXISTS {key}") for key in (token, with_field, lock)] == [0, 0, 1]

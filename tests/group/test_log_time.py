@@ -30,6 +30,9 @@ class Member(LogTime):
         self.clock_ms += duration_ms
         self.on_clock(self.clock_ms)
 
+    def correct_date_to(self, wall_ahead_ms: int) -> None:
+        self.correct_date(wall_ahead_ms, wall_ahead_ms)
+
     def lead_at(self, term: int, date_ms: int, date_ms_min: int | None = None) -> None:
         self.lead(term, date_ms - self.clock_ms, (date_ms_min or date_ms) - self.clock_ms)
 
@@ -61,18 +64,18 @@ def test_a_new_cluster_begins_with_the_date() -> None:
 def test_setting_a_clock_moves_the_date_but_not_the_running_time(shift_ms: int) -> None:
     time = leading()
     time.wait(1000)
-    time.correct_date(NEWEST_MS - 50 + shift_ms)
+    time.correct_date_to(NEWEST_MS - 50 + shift_ms)
     assert (time.stamp(), time.date_ms) == (NEWEST_MS + 1000, NEWEST_MS + 1000 + shift_ms)
     time.wait(300)
-    time.correct_date(NEWEST_MS - 50)
+    time.correct_date_to(NEWEST_MS - 50)
     assert (time.stamp(), time.date_ms) == (NEWEST_MS + 1300, NEWEST_MS + 1300)
 
 
 def test_a_small_error_of_the_date_is_noted_but_not_corrected() -> None:
     time = leading()
-    time.correct_date(NEWEST_MS - 50 + DATE_ERROR_MS_MAX)
+    time.correct_date_to(NEWEST_MS - 50 + DATE_ERROR_MS_MAX)
     assert (time.date_ahead_ms, time.date_lag_ms) == (0, DATE_ERROR_MS_MAX + ROUNDING_MS)
-    time.correct_date(NEWEST_MS - 50 + DATE_ERROR_MS_MAX + 1)
+    time.correct_date_to(NEWEST_MS - 50 + DATE_ERROR_MS_MAX + 1)
     assert (time.date_ahead_ms, time.date_lag_ms) == (DATE_ERROR_MS_MAX + 1, ROUNDING_MS)
 
 
@@ -100,8 +103,7 @@ def test_a_new_leader_writes_nothing_before_it_knows_the_time() -> None:
 def test_the_lower_of_two_dates_tells_how_long_the_members_were_down() -> None:
     time = restarted()
     time.lead_at(2, NEWEST_MS + HOUR_MS, NEWEST_MS + 1000)
-    assert time.stamp() == NEWEST_MS + 1000
-    assert time.date_ms == NEWEST_MS + HOUR_MS
+    assert time.stamp() == time.date_ms == NEWEST_MS + 1000
 
 
 def test_clocks_that_differ_do_not_add_their_difference_again_and_again() -> None:

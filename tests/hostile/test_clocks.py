@@ -6,11 +6,13 @@ import shutil
 import struct
 import subprocess
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.integration.cluster import Client, Cluster, Member, free_ports, wait_until
+from tests.support.redis_server import start_redis_server
 from tests.support.releases import data_of
 
 pytestmark = [pytest.mark.long, pytest.mark.processes, pytest.mark.timed]
@@ -84,6 +86,27 @@ def test_a_leader_whose_date_was_wrong_for_a_second(cluster: Cluster, shift_s: i
         with cluster.wait_leader().client() as client:
             assert 1.5 * HOUR_S < client("TTL", "long") <= 2 * HOUR_S
             assert states_are_equal(client)
+
+
+def test_absolute_deadlines_follow_the_date_as_in_redis(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    at_s = int(time.time()) + HOUR_S
+    with monkeypatch.context() as patch, ExitStack() as stack:
+        members = list(stack.enter_context(cluster))
+        ours = stack.enter_context(cluster.wait_leader().client())
+        for name, value in members[0].env.items():
+            patch.setenv(name, value)
+        theirs = stack.enter_context(Client(stack.enter_context(start_redis_server())))
+        ours("SET", "lock", 1, "EX", HOUR_S)
+        for client in (ours, theirs):
+            client("SET", "soon", 1, "EXAT", at_s)
+            client("SET", "later", 1, "EXAT", at_s + 24 * HOUR_S)
+        for member in members:
+            set_date(member, 8 * HOUR_S)
+        for client in (ours, theirs):
+            wait_until("the key has expired", lambda client=client: client("GET", "soon") is None)
+            assert client("EXPIRETIME", "later") == at_s + 24 * HOUR_S
+        assert abs(ours("TTL", "later") - theirs("TTL", "later")) < 5
+        assert ours("TTL", "lock") > HOUR_S // 2
 
 
 def test_a_leader_whose_date_stays_wrong_hands_over_and_says_why(cluster: Cluster) -> None:

@@ -68,7 +68,7 @@ MUTANTS = {
     "a refused transaction stays in the copies": (Executor.write, "break", "continue", LIMIT),
     # ---- TTLs and functions
     "fields keep the time of their old group": (KeyCopy.value, "time_ms - self.time_ms", "0", TIMES),
-    "keys keep the time of the sequencer": (effects._write, "later(now_ms,", "later(copy.time_ms,", TIMES),
+    "keys keep the time of the sequencer": (effects._write, "ttl_ms, now_ms)", "ttl_ms, copy.time_ms)", TIMES),
     "each copy extends the TTL of a key": (effects._write, "if write.keeps_ttl", "if False", IN_PLACE),
     "each copy extends the TTL of a field": (effects._write, "write.copied_ms is None", "True", IN_PLACE),
     "a target keeps a TTL of the same length": (

@@ -146,7 +146,9 @@ BUGS = {
     "a backup cuts a round with copies": Bug("copies", "consistent backup", *LATE_SNAPSHOT),
     "effects delete no key": Bug("renames", "one winner", effects._write, "db.remove(write.name)", "pass"),
     "effects set no TTL": Bug("renames", "no lost TTL", effects._write, "copy.ttl_ms is None", "True"),
-    "effects shorten a TTL": Bug("renames", "no early expiry", effects._write, "later(now_ms,", "later(now_ms - 40,"),
+    "effects shorten a TTL": Bug(
+        "renames", "no early expiry", effects._write, "ttl_ms, now_ms)", "ttl_ms, now_ms - 40)"
+    ),
     "a move does not pop": Bug("jobs", "no job twice", needs._lmove, "% len(moved)", "% 0"),
     "a move does not push": Bug("jobs", "no lost job", needs._lmove, "(target, push), ", ""),
     "a ready key causes no attempt": Bug(

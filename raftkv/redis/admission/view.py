@@ -51,7 +51,8 @@ class KeyspaceView(Keyspace):
         self.is_scripting = True  # as in a script, reads must cost the same on all members
         self.log_time_ms = self.clock_ms = original.log_time_ms
         self.date_ahead_ms, self.date_lag_ms = original.date_ahead_ms, original.date_lag_ms
-        self.stopped_clocks = original.stopped_clocks
+        self.dates, self.stopped_clocks = original.dates, original.stopped_clocks
+        self.cluster_version = original.cluster_version
         self.thresholds = original.thresholds
         self.extension_settings = original.extension_settings
         self.group = original.group

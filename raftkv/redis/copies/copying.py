@@ -13,6 +13,7 @@ from raftkv.commands.refusals import Refused, too_large_to_copy
 from raftkv.commands.replies import Reply
 from raftkv.machine.internal_commands import KeyNeed
 from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.deadlines import is_absolute
 from raftkv.redis.engine.values import Stored
 from raftkv.redis.types.codec import ChunkSize, ValueChunk
 from raftkv.redis.types.hash.value import Hash
@@ -35,6 +36,7 @@ _CHUNK_PIECES: Final = 4096
 
 class KeyCopy(msgspec.Struct, array_like=True):
     """time_ms: the running time from which `ttl_ms` and the times in `chunks` count.
+    ttl_ms: an absolute deadline stands here as it is stored.
     chunks: of the whole value. Without any, `excerpt` has commands that make a value with the needed part.
     """
 
@@ -86,7 +88,8 @@ class Copier:
         if time_ms == keyspace.log_time_ms:  # no lock has stopped its clock
             time_ms = keyspace.clock_ms
         codec = keyspace.registry.type_of(value).codec
-        copy = KeyCopy(key, codec.type_name, time_ms, None if deadline_ms is None else max(1, deadline_ms - time_ms))
+        ttl_ms = deadline_ms if deadline_ms is None or is_absolute(deadline_ms) else max(1, deadline_ms - time_ms)
+        copy = KeyCopy(key, codec.type_name, time_ms, ttl_ms)
         if not need.is_whole and isinstance(value, ModuleValue):
             value = ModuleValue(value.type_name, value.version, ())  # only its type matters
         elif not need.is_whole:

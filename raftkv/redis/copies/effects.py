@@ -85,7 +85,7 @@ def _write(db: Database, write: KeyWrite) -> None:
         db.remove(write.name)
         return
     now_ms = db.keyspace.log_time_ms
-    new_deadline_ms = None if copy.ttl_ms is None else later(now_ms, copy.ttl_ms)
+    new_deadline_ms = None if copy.ttl_ms is None else later(copy.ttl_ms, now_ms)
     value = copy.value(db.keyspace.registry, now_ms if write.copied_ms is None else write.copied_ms)
     if write.is_noticed:
         db.touch(write.name)

@@ -19,6 +19,7 @@ from raftkv.redis.copies.copying import Copier, KeyCopy
 from raftkv.redis.copies.effects import GroupEffects, KeyWrite
 from raftkv.redis.copies.needs import as_partial
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.deadlines import Now
 from raftkv.redis.engine.limits import TRANSACTION_COST_MAX, Budget
 from raftkv.redis.engine.notifier import KeyEvent, Notifier
 from raftkv.redis.engine.values import Stored, is_same, later
@@ -77,7 +78,7 @@ class Scratch:
         keyspace.meter = model.meter
         keyspace.configure_thresholds(model.configured_thresholds)
         keyspace.spread = dict.fromkeys(range(len(keyspace.databases)), model.spread.get(database, DatabaseOwner(1, 0)))
-        keyspace.missed_keys = []
+        keyspace.missed_keys, keyspace.cluster_version = [], model.cluster_version
         keyspace.extension_settings = model.extension_settings
         keyspace.subscribers = model.live_subscribers  # only this member executes the commands
         keyspace.meter.run_read = model.meter.run_read
@@ -86,12 +87,13 @@ class Scratch:
         keyspace.scripts.libraries, keyspace.scripts.functions = libraries
         self._now, self._db, self.units = now, keyspace.databases[database], 0
         time_ms = keyspace.log_time_ms = now.time_ms
+        postponed = Now(time_ms, now.date_ms - time_ms).postponed  # a locked key does not expire
         for copy in copies:
             for argv in copy.excerpt:
                 self._execute(argv, next(self._indexes))
                 self._excerpts.add(copy.name)
             value = self._db.values[copy.name] if copy.excerpt else copy.value(self.registry, time_ms)
-            self._db.put_in(copy.name, value, None if copy.ttl_ms is None else later(time_ms, copy.ttl_ms))
+            self._db.put_in(copy.name, value, None if copy.ttl_ms is None else postponed(later(copy.ttl_ms, time_ms)))
             self._copied_ms[copy.name] = copy.time_ms
             self._latest[copy.name] = copy
 

@@ -3,10 +3,10 @@
 A database has three parts:
 
     values       key -> value
-    expires      key -> deadline, for keys that expire
+    expires      key -> deadline, for keys that expire (deadlines.py)
     deadlines    the pairs (deadline, key) in order, to find the next one (types/order.py)
 
-The time comes from the log: a key is gone if its deadline <= the time of the last applied entry. Each entry first
+The time comes from the log: a key is gone if the last applied entry has reached its deadline. Each entry first
 removes keys whose deadline has passed, and then runs its commands. It removes SWEEP_KEYS_MAX keys at most. Otherwise a
 million keys with the same deadline would stop the member. If some are left, `overdue` is true, and only then does a
 look-up compare times. Which keys are removed depends on deadlines and keys alone.
@@ -55,6 +55,17 @@ from raftkv.machine.script_writes import ScriptWrites
 from raftkv.machine.subscribers import SubscriberTable
 from raftkv.redis.engine import lazy_free, tables
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
+from raftkv.redis.engine.deadlines import (
+    ABSOLUTE_DATES_END_MS,
+    RELATIVE_MS_MIN,
+    Dates,
+    Now,
+    absolute_at,
+    count_absolute,
+    date_of,
+    first_names,
+    is_absolute,
+)
 from raftkv.redis.engine.deliveries import Deliveries
 from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
@@ -82,6 +93,7 @@ from raftkv.redis.engine.tables import HashTable, deadline_bytes, entry_bytes, f
 from raftkv.redis.engine.thresholds import Thresholds, capped
 from raftkv.redis.engine.values import Collection, Packed, Stored, Value, is_same, type_name
 from raftkv.redis.engine.versions import (
+    ABSOLUTE_DEADLINES_SINCE,
     CAPPED_THRESHOLDS_SINCE,
     CROSS_SLOT_SINCE,
     DEFER_SINCE,
@@ -103,6 +115,9 @@ from raftkv.redis.types.string.rope import Rope
 C = TypeVar("C", bound=Collection)
 _Changed = TypeVar("_Changed", bound=MutableMapping[bytes, None] | None)
 
+_Locked = tuple[list[bytes], list[bytes]]
+"""The hashes that were passed over: those with a relative deadline, and those with an absolute one."""
+
 SWEEP_KEYS_MAX: Final = 1000
 """One entry removes at most this many overdue keys: about a millisecond of work."""
 
@@ -114,13 +129,14 @@ MERGE_KEYS_MAX: Final = 1000
 
 
 class Keyspace:
-    """All databases of one machine, and the times. Deadlines are running times (see `Context.time_ms`).
+    """All databases of one machine, and the times.
 
     registry: the data types and commands of the machine.
     log_time_ms: running time of the last applied entry. It decides whether a key exists.
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into running times and back, and rarely changes.
     date_lag_ms: how far a date that is converted so lags behind the present (`group/log_time.py`).
+    dates: the date of the last applied entry. It decides whether a key with an absolute deadline exists.
     is_scripting: whether a script is running that all members run, or would run if it wrote. Also true in the writes of
         extensions, and in the reads of a transaction that all members execute.
     script_steps: the steps of all scripts of this entry or read round. Not all members run those that only read.
@@ -136,6 +152,7 @@ class Keyspace:
     stream_setting: which events a stream records. Call `on_stream_setting` when it has changed.
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
         another one; and where the stream of changes is. They follow from raftkv's own state (`sharding/entries.py`).
+    cluster_version: a version that is in force in all groups. It follows from the same state.
     spread: database -> who has its slots, if it is spread. It follows from the same state.
     locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
     stopped_clocks: prepared round or read -> its keys, and the running time when it locked them. The same holds.
@@ -177,10 +194,12 @@ class Keyspace:
         "budget",
         "catalog_copies",
         "clock_ms",
+        "cluster_version",
         "configured_thresholds",
         "databases",
         "date_ahead_ms",
         "date_lag_ms",
+        "dates",
         "deliveries",
         "elsewhere",
         "entry",
@@ -234,6 +253,8 @@ class Keyspace:
         self.log_time_ms = 0
         self.clock_ms = 0
         self.date_ahead_ms = self.date_lag_ms = 0
+        self.dates = Dates()
+        self.cluster_version = NEWEST
         self.has_field_deadlines = False
         self.is_merging = False
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
@@ -298,6 +319,27 @@ class Keyspace:
     def date_ms(self) -> int:
         """The present, as Unix time."""
         return self.clock_ms + self.date_ahead_ms + self.date_lag_ms
+
+    @property
+    def now(self) -> Now:
+        """The moment of the last applied entry."""
+        return Now(self.log_time_ms, self.dates.ahead_ms)
+
+    def has_reached(self, deadline_ms: int) -> bool:
+        """Like `Now.has_reached`, but faster."""
+        if deadline_ms < RELATIVE_MS_MIN:
+            return date_of(deadline_ms, 0) <= self.log_time_ms + self.dates.ahead_ms
+        return deadline_ms <= self.log_time_ms
+
+    def time_left_ms(self, deadline_ms: int) -> int:
+        return (self.now.running_ms(deadline_ms) if deadline_ms < RELATIVE_MS_MIN else deadline_ms) - self.clock_ms
+
+    def deadline_at(self, date_ms: int) -> int:
+        """Return the deadline to store for a Unix time."""
+        is_in_force = self.cluster_version >= ABSOLUTE_DEADLINES_SINCE and self.version >= ABSOLUTE_DEADLINES_SINCE
+        if is_in_force and 0 <= date_ms < ABSOLUTE_DATES_END_MS:
+            return absolute_at(date_ms)
+        return date_ms - self.date_ahead_ms
 
     @property
     def version(self) -> int:
@@ -379,7 +421,10 @@ class Keyspace:
         if self._capped_thresholds is not self.configured_thresholds:
             self._choose_thresholds()
         now_ms = self.log_time_ms = self.clock_ms = max(entry.time_ms, self.log_time_ms)
-        self.date_ahead_ms, self.date_lag_ms = entry.date_ms - entry.date_lag_ms - entry.time_ms, entry.date_lag_ms
+        ahead_ms = entry.date_ms - entry.time_ms
+        self.date_ahead_ms, self.date_lag_ms = ahead_ms - entry.date_lag_ms, entry.date_lag_ms
+        if ahead_ms != self.dates.ahead_ms and entry.version >= ABSOLUTE_DEADLINES_SINCE:
+            self.dates = self.dates.corrected(ahead_ms, [time_ms for _, time_ms in self.stopped_clocks.values()])
         if lazy_free.waiting:
             free_some()
         if self.is_merging:
@@ -504,10 +549,10 @@ class Keyspace:
         self._frozen_max = len(self._frozen)
 
     def next_deadline_ms(self) -> int | None:
-        """Return the earliest deadline of any key or field. It is in the past if overdue ones are left."""
+        """Return the running time of the earliest deadline of any key or field. It is past if overdue ones are left."""
         firsts = [first for d in self.databases if d.expires and (first := d.first_deadline_ms()) is not None]
         if self.has_field_deadlines:
-            firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.next_hash([]))]
+            firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.next_hash(([], [])))]
         return min(firsts, default=None)
 
     @property
@@ -659,9 +704,9 @@ class Database:
     def _peek_at_overdue(self, key: bytes) -> Stored | None:
         if self.is_due(key):
             return None
-        value, now_ms = self.values.get(key), self.time_of(key)
-        if type(value) is ExpiringHash and (expired := value.count_expired(now_ms)):
-            return LivingHash(value, now_ms, expired, self.keyspace.spend_on_read)
+        value = self.values.get(key)
+        if type(value) is ExpiringHash and (expired := value.count_expired(now := self.now_of(key))):
+            return LivingHash(value, now, expired, self.keyspace.spend_on_read)
         return value
 
     def fetch(self, key: bytes) -> Value | None:
@@ -826,10 +871,11 @@ class Database:
 
     def put_expiring(self, key: bytes, value: bytes, deadline_ms: int) -> None:
         """Like `put` and `expire_at`. Hot."""
-        if self.has_observers or key in self.watched or deadline_ms <= self.keyspace.log_time_ms:
+        is_over = deadline_ms <= self.keyspace.log_time_ms and self.keyspace.has_reached(deadline_ms)
+        if self.has_observers or key in self.watched or is_over:
             self.put(key, value)
             self.expire_at(key, deadline_ms)
-            if deadline_ms <= self.keyspace.log_time_ms and self.keyspace.is_before(REDIS_8_REPLIES_SINCE):
+            if is_over and self.keyspace.is_before(REDIS_8_REPLIES_SINCE):
                 self.tell_expired_at_once(key)
         else:
             self.values[key] = value
@@ -876,14 +922,21 @@ class Database:
         if self._has_expired(key):
             return True
         value = self.values.get(key)
-        return type(value) is ExpiringHash and value.all_expired(self.time_of(key))
+        return type(value) is ExpiringHash and value.all_expired(self.now_of(key))
 
     def _has_expired(self, key: bytes) -> bool:
         deadline_ms = self.expires.get(key)
-        return deadline_ms is not None and deadline_ms <= self.time_of(key)
+        if deadline_ms is None or deadline_ms > self.time_of(key):
+            return False
+        return not is_absolute(deadline_ms) or self.now_of(key).has_reached(deadline_ms)
+
+    def now_of(self, key: bytes) -> Now:
+        """Return the moment that decides whether a key and its fields have expired."""
+        time_ms, dates = self.time_of(key), self.keyspace.dates
+        return Now(time_ms, dates.stopped.get(time_ms, dates.ahead_ms))
 
     def time_of(self, key: bytes) -> int:
-        """Return the running time that decides whether a key and its fields have expired."""
+        """Return the running time of `now_of`."""
         for locks, time_ms in self.keyspace.stopped_clocks.values():
             is_locked = locks.overlap(KeySet(self.number, [key]), self.keyspace.spread)
             if is_locked and not self.keyspace.is_before(ROUNDS_SINCE):
@@ -1151,8 +1204,8 @@ class Database:
     # Deadlines
 
     def expire_at(self, key: bytes, deadline_ms: int) -> None:
-        """Set the deadline of an existing key, as running time. If it has already passed, remove the key."""
-        if deadline_ms <= self.keyspace.log_time_ms:
+        """Set the deadline of an existing key. If it has already passed, remove the key."""
+        if deadline_ms <= self.keyspace.log_time_ms and self.keyspace.has_reached(deadline_ms):
             self.remove(key)
             return
         if self.has_observers or key in self.watched:
@@ -1185,21 +1238,27 @@ class Database:
         return deadline_ms
 
     def first_deadline_ms(self) -> int | None:
-        """Deadlines that have passed count only if a sweep would remove a key."""
-        place = 0
-        if self.overdue and self.keyspace.stopped_clocks:
-            due = self.deadlines.place(self.keyspace.log_time_ms + 1, b"")
-            swept = enumerate(self.deadlines.names(0, min(due, SWEEP_KEYS_MAX)))
-            place = next((at for at, key in swept if self._has_expired(key)), due)
-        if place >= len(self.expires):
-            return None
-        return self.expires[self.deadlines.names(place, place + 1)[0]]  # the order has only floats
+        """Return the running time of the earliest deadline. There must be one. Those that have passed count only if a
+        sweep would remove a key."""
+        order, has_locks = self.deadlines, self.overdue and self.keyspace.stopped_clocks
+        first_ms = self.expires[order.names(0, 1)[0]]  # the order has only floats
+        if first_ms >= RELATIVE_MS_MIN and not has_locks:
+            return first_ms
+        now, split = self.keyspace.now, count_absolute(order)
+        places = [0, split]
+        if has_locks:
+            dated, timed = now.reached(order)
+            for key in filter(self._has_expired, first_names(order, (dated, timed), SWEEP_KEYS_MAX)):
+                return now.running_ms(self.expires[key])
+            places = [dated.stop, timed.stop] if dated.stop < split else [timed.stop]
+        firsts = [self.expires[order.names(at, at + 1)[0]] for at in places if at < len(order)]
+        return min(map(now.running_ms, firsts), default=None)
 
     def sweep(self, budget: int) -> int:
-        """Remove overdue keys, at most `budget`: the earliest deadline first, and keys with the same deadline in the
-        order of their names. Return the rest of the budget. With a budget of 0 this only updates `overdue`."""
-        due = self.deadlines.place(self.keyspace.log_time_ms + 1, b"")
-        expired = self.deadlines.names(0, min(due, budget))
+        """Remove overdue keys, at most `budget`, in the order of (deadline, key). Return the rest of the budget.
+        With a budget of 0 this only updates `overdue`."""
+        dated, timed = self.keyspace.now.reached(self.deadlines)
+        due, expired = len(dated) + len(timed), first_names(self.deadlines, (dated, timed), budget)
         if self.keyspace.stopped_clocks:
             expired = [*filter(self._has_expired, expired)]
         self.overdue = due > len(expired)
@@ -1226,14 +1285,15 @@ class Database:
         value = self.values[key]
         if type(value) is ExpiringHash and value.deadlines:
             self.keyspace.has_field_deadlines = True
-            if self.hashes.enter(key, value) <= self.keyspace.log_time_ms:
+            entry = self.hashes.enter(key, value)
+            if entry[1] <= self.keyspace.log_time_ms and any(map(self.keyspace.has_reached, entry[1:])):
                 self.overdue = self.has_observers = True
 
     def remove_expired(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:
         """Remove those of these fields that have expired. `value` is from `fetch`, so a field is left."""
         if self.overdue:
-            now_ms = self.time_of(key)
-            due = (each for each in fields if value.deadlines.get(each, now_ms + 1) <= now_ms)
+            now = self.now_of(key)
+            due = (each for each in fields if now.has_reached(value.deadlines.get(each, now.time_ms + 1)))
             expired = list(filter(value.discard, due))
             if expired:
                 self.touch(key)
@@ -1241,7 +1301,8 @@ class Database:
 
     def sweep_fields(self, budget: int) -> int:
         """Like `sweep`, for expired fields. The hash with the earliest deadline comes first."""
-        now_ms, locked = self.keyspace.log_time_ms, list[bytes]()
+        now_ms = self.keyspace.log_time_ms
+        locked: _Locked = [], []
         while (first := self.next_hash(locked)) is not None and first[0] <= now_ms:
             if budget <= 0:
                 self.overdue = self.has_observers = True
@@ -1252,21 +1313,30 @@ class Database:
                 self._remove_overdue(key)
             else:
                 self._preserve(key)
-                expired = value.remove_expired(self.time_of(key), budget)
+                expired = value.remove_expired(self.now_of(key), budget)
                 budget -= len(expired)
                 self.touch(key)
                 self._tell_expired(key, expired, len(expired))
         if self.overdue:
             self.sweep(0)  # it stays true if keys are overdue
-        if locked:
+        if any(locked):
             self.overdue = self.has_observers = True
         return budget
 
-    def next_hash(self, locked: list[bytes]) -> tuple[int, bytes, ExpiringHash] | None:
-        """Like `HashQueue.first`, but pass over hashes whose expiry waits for a lock, and add them to `locked`."""
-        while len(locked) <= SWEEP_FIELDS_MAX and (first := self.hashes.first(self.values, len(locked))) is not None:
+    def next_hash(self, locked: _Locked) -> tuple[int, bytes, ExpiringHash] | None:
+        """Return the running time of the earliest deadline of any field, the key, and its hash. Pass over hashes whose
+        expiry waits for a lock, and add them to `locked`."""
+        timed = self._next_hash(locked[0], absolute=False)
+        if not self.hashes.had_absolute or (dated := self._next_hash(locked[1], absolute=True)) is None:
+            return timed
+        time_ms = self.keyspace.now.running_ms(dated[0])
+        return timed if timed is not None and timed[0] <= time_ms else (time_ms, dated[1], dated[2])
+
+    def _next_hash(self, locked: list[bytes], *, absolute: bool) -> tuple[int, bytes, ExpiringHash] | None:
+        hashes, values = self.hashes, self.values
+        while len(locked) <= SWEEP_FIELDS_MAX and (first := hashes.first(values, len(locked), absolute=absolute)):
             deadline_ms, key, _ = first
-            if deadline_ms > self.keyspace.log_time_ms or deadline_ms <= self.time_of(key):
+            if not self.keyspace.has_reached(deadline_ms) or self.now_of(key).has_reached(deadline_ms):
                 return first
             locked.append(key)
         return None

@@ -1,8 +1,8 @@
 """Finds the hashes of a database whose fields expire next.
 
 A hash knows the deadlines of its fields (types/hash/expiring.py). The database has an order with one entry for each
-hash that has deadlines: its first deadline, and its key. SET and DEL do not tell the order that a hash is gone. The
-hash does so itself when it is freed. That may be late, for example during a snapshot, so `first` checks each entry.
+hash and kind of deadline: the first such deadline, and the key. SET and DEL do not tell the order that a hash is gone.
+The hash does so itself when it is freed. That may be late, as during a snapshot, so `first` checks each entry.
 
 The order is no part of the state. `first` depends on the hashes alone.
 """
@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
+from raftkv.redis.engine.deadlines import RELATIVE_MS_MIN, count_absolute, is_absolute
 from raftkv.redis.engine.values import Stored
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.hash.expiring import ExpiringHash, QueueEntry
 from raftkv.redis.types.order import Order
 
 _Entry = tuple[int, bytes]
@@ -21,12 +22,14 @@ _Entry = tuple[int, bytes]
 
 
 class HashQueue:
-    """count: how many hashes have deadlines. A removed hash counts until its memory is freed."""
+    """count: how many hashes have deadlines. A removed hash counts until its memory is freed.
+    had_absolute: whether any of them has ever had an absolute one.
+    """
 
-    __slots__ = ("_dropped", "_left", "_order", "count")
+    __slots__ = ("_dropped", "_left", "_order", "count", "had_absolute")
 
     def __init__(self) -> None:
-        self._order, self.count = Order(), 0
+        self._order, self.count, self.had_absolute = Order(), 0, False
         self._left: list[_Entry] = []
         """Entries that are still to be removed. A finalizer must not change the order, which may be in use."""
 
@@ -37,29 +40,40 @@ class HashQueue:
         """Return the number of entries."""
         return len(self._order)
 
-    def enter(self, key: bytes, value: ExpiringHash) -> int:
-        """Note the first deadline of the hash at `key`, and return it."""
-        entry = value.first_deadline_ms(), key
+    def enter(self, key: bytes, value: ExpiringHash) -> QueueEntry:
+        """Note the first deadlines of the hash at `key`, and return them."""
+        entry = value.queue_entry(key)
         if value.queue is not self or value.entry != entry:
             value.leave_queue()
             self._remove_left()
-            self._order.put(*entry)
+            self._order.put(entry[1], key)
+            if entry[1] < RELATIVE_MS_MIN:
+                self.had_absolute = True
+                if len(entry) == 3:
+                    self._order.put(entry[2], key)
             value.queue, value.entry = self, entry
             self.count += 1
-        return entry[0]
+        return entry
 
-    def leave(self, entry: _Entry) -> None:
-        self._left.append(entry)
+    def leave(self, entry: QueueEntry) -> None:
+        self._left.append((entry[1], entry[0]))
+        if len(entry) == 3:
+            self._left.append((entry[2], entry[0]))
         self.count -= 1
 
-    def first(self, values: Mapping[bytes, Stored], skipped: int = 0) -> tuple[int, bytes, ExpiringHash] | None:
-        """Return the earliest deadline of any field, the key, and its hash. Of several keys, this is the lowest.
+    def first(
+        self, values: Mapping[bytes, Stored], skipped: int, *, absolute: bool
+    ) -> tuple[int, bytes, ExpiringHash] | None:
+        """Return the earliest deadline of one kind, the key, and its hash. Of several keys, this is the lowest.
         `skipped`: how many hashes to pass over. Earlier calls must have returned them."""
         self._remove_left()
-        while len(self._order) > skipped:
-            [(score, key)] = self._order.pairs(skipped, skipped + 1)
+        place = skipped + (count_absolute(self._order) if self.had_absolute and not absolute else 0)
+        while len(self._order) > place:
+            [(score, key)] = self._order.pairs(place, place + 1)
+            if absolute and not is_absolute(score):
+                break
             value, entry = values.get(key), (int(score), key)
-            if type(value) is ExpiringHash and value.queue is self and value.entry == entry:
+            if type(value) is ExpiringHash and value.queue is self and value.is_entered(*entry):
                 return entry[0], key, value
             self._order.take(*entry)
             self._dropped[entry] += 1

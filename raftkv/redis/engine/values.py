@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, final
 
 from raftkv import compiled
 from raftkv.commands.numbers import INT64_MAX
+from raftkv.redis.engine.deadlines import is_absolute
 from raftkv.redis.types.string.rope import String
 
 
@@ -118,7 +119,8 @@ class WithTimes(Collection):
 
 
 def later(time_ms: int, shift_ms: int) -> int:
-    return min(time_ms + shift_ms, INT64_MAX)
+    """Shift a running time. An absolute deadline stays."""
+    return time_ms if is_absolute(time_ms) else min(time_ms + shift_ms, INT64_MAX)
 
 
 LISTED_MAX: Final = 1024

@@ -15,6 +15,7 @@ from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, NOT_POSITIVE, 
 from raftkv.commands.replies import Error
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Keyspace
+from raftkv.redis.engine.deadlines import RELATIVE_MS_MIN
 from raftkv.redis.math.double import parse_double
 from raftkv.redis.math.long_double import LongDouble, parse_long_double
 
@@ -186,11 +187,13 @@ def deadline_from_options(options: dict[bytes, bytes], keyspace: Keyspace, name:
 
 
 def deadline(text: bytes, unit: bytes, keyspace: Keyspace, name: str, lowest_ms: int = 1) -> int:
-    """Convert a number in `unit` to a deadline in running time (raftkv/redis/engine/database.py, `Keyspace`). Refuses a
-    number below `lowest_ms`, and a time that does not fit into 64 bits. `name`: the command, for the error text."""
+    """Convert a number in `unit` to a deadline (raftkv/redis/engine/deadlines.py). Refuses a number below
+    `lowest_ms`, and a time that does not fit into 64 bits. `name`: the command, for the error text."""
     unit_ms, counts_from_now = EXPIRY_UNITS[unit]
     amount_ms = integer(text) * unit_ms
     deadline_ms = amount_ms + (keyspace.log_time_ms if counts_from_now else -keyspace.date_ahead_ms)
     if amount_ms < lowest_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX:
         raise Refused(invalid_expire_time(name))
-    return deadline_ms
+    if amount_ms < 0:
+        return max(deadline_ms, RELATIVE_MS_MIN)  # it must not look like an absolute one
+    return deadline_ms if counts_from_now else keyspace.deadline_at(amount_ms)

@@ -89,11 +89,12 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
         _check_extension(db, value)
     if isinstance(value, Stream):
         value.cut_long_nodes()
-    deadline_ms = ttl_ms + (-keyspace.date_ahead_ms if b"ABSTTL" in options else keyspace.log_time_ms)
+    deadline_ms = keyspace.deadline_at(ttl_ms) if b"ABSTTL" in options else ttl_ms + keyspace.log_time_ms
     # Redis also treats a deadline that does not fit into 64 bits as one that has passed.
-    is_over = ttl_ms and (deadline_ms <= keyspace.log_time_ms or deadline_ms + keyspace.date_ahead_ms > INT64_MAX)
+    is_over = ttl_ms and (keyspace.has_reached(deadline_ms) or deadline_ms + keyspace.date_ahead_ms > INT64_MAX)
     if isinstance(value, ExpiringHash):
-        value.remove_expired(keyspace.log_time_ms, len(value))
+        value.convert_deadlines(lambda each: keyspace.deadline_at(each + keyspace.date_ahead_ms))  # a payload has dates
+        value.remove_expired(keyspace.now, len(value))
         is_over = is_over or not value
     if is_over:
         db.remove(name)

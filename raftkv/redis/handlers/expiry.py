@@ -1,7 +1,7 @@
 """Commands on the time to live of keys: EXPIRE, TTL, PERSIST and their variants.
 
-Deadlines are kept in running time, which no change of a clock moves. The commands that take or return a date, such as
-EXPIREAT and EXPIRETIME, convert it. raftkv/redis/engine/database.py tells when a key is removed.
+EXPIRE gives a relative deadline, and EXPIREAT an absolute one (raftkv/redis/engine/deadlines.py).
+raftkv/redis/engine/database.py tells when a key is removed.
 
 EXPIRE counts from the time of the log entry, because all members must set the same deadline. TTL counts from the time
 of the reply.
@@ -15,7 +15,8 @@ from raftkv.commands.numbers import INT64_MIN
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.specs import Specs
-from raftkv.redis.engine.database import Database
+from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.deadlines import date_of
 from raftkv.redis.handlers.arguments import deadline
 
 command: Final = Specs("generic", acl="keyspace")
@@ -51,7 +52,7 @@ def _expire(db: Database, argv: list[bytes], unit: bytes, name: str) -> Reply:
     deadline_ms = deadline(argv[2], unit, db.keyspace, name, INT64_MIN)
     if db.fetch_stored(argv[1]) is None:
         return 0
-    if conditions and not allow(conditions, db.expires.get(argv[1]), deadline_ms):
+    if conditions and not allow(db.keyspace, conditions, db.expires.get(argv[1]), deadline_ms):
         return 0
     db.expire_at(argv[1], deadline_ms)
     return 1
@@ -73,16 +74,17 @@ def _conditions(argv: list[bytes]) -> set[bytes]:
     return conditions
 
 
-def allow(conditions: set[bytes], old_deadline_ms: int | None, deadline_ms: int) -> bool:
+def allow(keyspace: Keyspace, conditions: set[bytes], old_deadline_ms: int | None, deadline_ms: int) -> bool:
     """Whether the conditions allow the new deadline. A key without a deadline counts as if it had an infinitely late
     one."""
     if b"NX" in conditions and old_deadline_ms is not None:
         return False
     if b"XX" in conditions and old_deadline_ms is None:
         return False
-    if b"GT" in conditions and (old_deadline_ms is None or deadline_ms <= old_deadline_ms):
-        return False
-    return not (b"LT" in conditions and old_deadline_ms is not None and deadline_ms >= old_deadline_ms)
+    if old_deadline_ms is None:
+        return b"GT" not in conditions
+    later_ms = date_of(deadline_ms, keyspace.date_ahead_ms) - date_of(old_deadline_ms, keyspace.date_ahead_ms)
+    return later_ms > 0 if b"GT" in conditions else later_ms < 0 or b"LT" not in conditions
 
 
 @command("persist", 2, "write fast", keys="RW update", replaces=True)
@@ -92,33 +94,34 @@ def persist(db: Database, argv: list[bytes]) -> Reply:
 
 @command("ttl", 2, "readonly fast", keys="RO access")
 def ttl(db: Database, argv: list[bytes]) -> Reply:
-    return _seconds(_remaining_ms(db, argv[1], db.keyspace.clock_ms))
+    return _seconds(_expiry_ms(db, argv[1], as_date=False))
 
 
 @command("pttl", 2, "readonly fast", keys="RO access")
 def pttl(db: Database, argv: list[bytes]) -> Reply:
-    return _remaining_ms(db, argv[1], db.keyspace.clock_ms)
+    return _expiry_ms(db, argv[1], as_date=False)
 
 
 @command("expiretime", 2, "readonly fast", keys="RO access")
 def expiretime(db: Database, argv: list[bytes]) -> Reply:
-    return _seconds(_remaining_ms(db, argv[1], -db.keyspace.date_ahead_ms))
+    return _seconds(_expiry_ms(db, argv[1], as_date=True))
 
 
 @command("pexpiretime", 2, "readonly fast", keys="RO access")
 def pexpiretime(db: Database, argv: list[bytes]) -> Reply:
-    return _remaining_ms(db, argv[1], -db.keyspace.date_ahead_ms)
+    return _expiry_ms(db, argv[1], as_date=True)
 
 
-def _remaining_ms(db: Database, name: bytes, since_ms: int) -> int:
-    """The milliseconds from `since_ms` to the deadline. At least 0, because negative numbers mean that there is no key
-    or no deadline."""
+def _expiry_ms(db: Database, name: bytes, *, as_date: bool) -> int:
+    """The deadline as a date, or the time until then. At least 0, because negative numbers mean that there is no key or
+    no deadline."""
     if db.peek_stored(name) is None:
         return NOT_THERE
     deadline_ms = db.expires.get(name)
     if deadline_ms is None:
         return NO_DEADLINE
-    return deadline_ms - since_ms if deadline_ms > since_ms else 0
+    time_ms = date_of(deadline_ms, db.keyspace.date_ahead_ms) if as_date else db.keyspace.time_left_ms(deadline_ms)
+    return max(0, time_ms)
 
 
 def _seconds(milliseconds: int) -> int:

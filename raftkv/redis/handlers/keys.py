@@ -139,7 +139,7 @@ def place(db: Database, name: bytes, value: Stored, deadline_ms: int | None, *, 
     db.note_deadlines(name)
     if deadline_ms is not None:
         is_locked = db.keyspace.is_committing  # so it may have outlived its deadline
-        db.expire_at(name, max(deadline_ms, db.keyspace.log_time_ms + 1) if is_locked else deadline_ms)
+        db.expire_at(name, db.keyspace.now.postponed(deadline_ms) if is_locked else deadline_ms)
     return True
 
 

@@ -1,7 +1,7 @@
 """A hash whose fields may have deadlines. A `Hash` becomes one with its first deadline, so other hashes pay nothing.
 
-Deadlines are running times, like those of keys. A field has *expired* if its deadline <= the time of the last applied
-entry. It is a part of the state until an entry removes it (engine/field_expiry.py). Meanwhile, reads get a
+Deadlines are like those of keys (engine/deadlines.py). A field has *expired* if the last applied entry has reached its
+deadline. It is a part of the state until an entry removes it (engine/field_expiry.py). Meanwhile, reads get a
 `LivingHash`, which hides it.
 """
 
@@ -12,6 +12,7 @@ from itertools import chain
 from random import Random
 from typing import Any, Final, Protocol, Self, cast
 
+from raftkv.redis.engine.deadlines import RELATIVE_MS_MIN, Now, count_absolute, first_names, is_absolute
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.tables import HashTable, copy_of, deadline_bytes, free_mapping_later, grown
@@ -36,11 +37,15 @@ _DRAWS_MAX: Final = 100
 """How often a field is drawn, if the drawn ones have expired. Then the others are listed."""
 
 
+QueueEntry = tuple[bytes, int] | tuple[bytes, int, int]
+"""The key of a hash, and its earliest deadline of each kind, in ascending order."""
+
+
 class Queue(Protocol):
     """See `HashQueue`."""
 
-    def enter(self, key: bytes, value: ExpiringHash) -> int: ...
-    def leave(self, entry: tuple[int, bytes]) -> None: ...
+    def enter(self, key: bytes, value: ExpiringHash) -> QueueEntry: ...
+    def leave(self, entry: QueueEntry) -> None: ...
 
 
 class ExpiringHash(Hash, WithTimes):
@@ -63,7 +68,7 @@ class ExpiringHash(Hash, WithTimes):
         super().__init__(members, is_compact=is_compact)
         self.deadlines: MutableMapping[bytes, int] = {} if deadlines is None else grown(deadlines)
         self.queue: Queue | None = None
-        self.entry: tuple[int, bytes] | None = None
+        self.entry: QueueEntry | None = None
         self._order: Order | None = None
         """(deadline, field) in order, if there are many."""
 
@@ -113,13 +118,16 @@ class ExpiringHash(Hash, WithTimes):
             return False
         if self._order is not None:
             self._order.take(deadline_ms, field)
-        if self.entry is not None and deadline_ms == self.entry[0]:
+        if self.entry is not None and deadline_ms in (self.entry[1], self.entry[-1]):
             self._tell_queue()
         return True
 
     def discard(self, name: bytes) -> bool:
         self.persist(name)
         return super().discard(name)
+
+    def is_entered(self, deadline_ms: int, key: bytes) -> bool:
+        return self.entry is not None and self.entry[0] == key and deadline_ms in (self.entry[1], self.entry[-1])
 
     def leave_queue(self) -> None:
         if self.queue is not None and self.entry is not None:
@@ -131,29 +139,41 @@ class ExpiringHash(Hash, WithTimes):
         if not self.deadlines:
             self.leave_queue()
         elif self.queue is not None and self.entry is not None:
-            self.queue.enter(self.entry[1], self)
+            self.queue.enter(self.entry[0], self)
 
-    def first_deadline_ms(self) -> int:
-        """Return the earliest deadline. There must be one."""
-        return min(self.deadlines.values()) if self._order is None else int(self._order.pairs(0, 1)[0][0])
+    def queue_entry(self, key: bytes) -> QueueEntry:
+        """There must be a deadline."""
+        order = self._order
+        first_ms = min(self.deadlines.values()) if order is None else int(order.pairs(0, 1)[0][0])
+        if first_ms >= RELATIVE_MS_MIN:
+            return key, first_ms
+        if order is None:
+            relative_ms = min((each for each in self.deadlines.values() if not is_absolute(each)), default=None)
+        else:
+            split = count_absolute(order)
+            relative_ms = int(order.pairs(split, split + 1)[0][0]) if split < len(order) else None
+        return (key, first_ms) if relative_ms is None else (key, first_ms, relative_ms)
 
-    def count_expired(self, now_ms: int) -> int:
+    def count_expired(self, now: Now) -> int:
         if self._order is None:
-            return len([each for each in self.deadlines.values() if each <= now_ms])
-        return self._order.place(now_ms + 1, b"")
+            now_ms = now.time_ms
+            return len([each for each in self.deadlines.values() if each <= now_ms and now.has_reached(each)])
+        return sum(map(len, now.reached(self._order)))
 
-    def all_expired(self, now_ms: int) -> bool:
+    def all_expired(self, now: Now) -> bool:
         """Whether all fields have expired."""
-        return len(self.deadlines) == len(self.members) == self.count_expired(now_ms)
+        return len(self.deadlines) == len(self.members) == self.count_expired(now)
 
-    def remove_expired(self, now_ms: int, most: int) -> list[bytes]:
+    def remove_expired(self, now: Now, most: int) -> list[bytes]:
         """Remove at most `most` expired fields, in the order of (deadline, field). Return them."""
         if self._order is None:
-            pairs = sorted([(each, field) for field, each in self.deadlines.items() if each <= now_ms])
+            pairs = sorted([(each, field) for field, each in self.deadlines.items() if now.has_reached(each)])
             fields = [field for _, field in pairs[:most]]
         else:
-            fields = self._order.names(0, min(most, self.count_expired(now_ms)))
-            self._order.cut(0, len(fields))
+            dated, timed = now.reached(self._order)
+            fields = first_names(self._order, (dated, timed), most)
+            self._order.cut(timed.start, timed.start + max(0, len(fields) - len(dated)))
+            self._order.cut(0, min(len(fields), len(dated)))
         deadlines, discard = self.deadlines, super().discard
         for field in fields:
             del deadlines[field]
@@ -216,7 +236,11 @@ class ExpiringHash(Hash, WithTimes):
             self.expire_at(field, deadline_ms)
 
     def shift_times(self, shift_ms: int) -> None:
-        self.deadlines = grown({field: later(each, shift_ms) for field, each in self.deadlines.items()})
+        self.convert_deadlines(lambda each: later(each, shift_ms))
+
+    def convert_deadlines(self, convert: Callable[[int], int]) -> None:
+        """The value was just decoded: it has no copy, and no key holds it."""
+        self.deadlines = grown({field: convert(each) for field, each in self.deadlines.items()})
         if self._order is not None:
             self._order = Order(self.deadlines)
 
@@ -245,7 +269,7 @@ class _SameName:
 
 
 class LivingHash(Hash):
-    """The fields of a hash that have not expired at `now_ms`, for one command that reads.
+    """The fields of a hash that have not expired `now`, for one command that reads.
 
     expired: how many fields have expired.
     spend: counts cost units of work. A short reply may have to pass over a million expired fields.
@@ -253,10 +277,10 @@ class LivingHash(Hash):
 
     __slots__ = ("_listed", "_living", "_whole", "deadlines")
 
-    def __init__(self, whole: ExpiringHash, now_ms: int, expired: int, spend: Callable[[int], None]) -> None:
+    def __init__(self, whole: ExpiringHash, now: Now, expired: int, spend: Callable[[int], None]) -> None:
         super().__init__(is_compact=whole.is_compact)
         self._whole = whole
-        self._living = _LivingFields(whole, now_ms, expired, spend)
+        self._living = _LivingFields(whole, now, expired, spend)
         self._listed: list[bytes] = []
         self.members = cast(MutableMapping[bytes, bytes], self._living)
         self.deadlines = whole.deadlines
@@ -287,7 +311,7 @@ class LivingHash(Hash):
     def frozen_copy(self) -> Self:
         living = self._living
         living.spend(living.expired // _PASSED_PER_UNIT)  # now, because the copy is read when the command is over
-        return type(self)(self._whole.frozen_copy(), living.now_ms, living.expired, lambda _: None)
+        return type(self)(self._whole.frozen_copy(), living.now, living.expired, lambda _: None)
 
     def merge_changes(self, budget: int) -> bool:
         return self._whole.merge_changes(budget)
@@ -296,13 +320,13 @@ class LivingHash(Hash):
 class _LivingFields(Mapping[bytes, bytes]):
     """The `members` of a `LivingHash`."""
 
-    __slots__ = ("_whole", "expired", "now_ms", "spend")
+    __slots__ = ("_whole", "expired", "now", "spend")
 
-    def __init__(self, whole: ExpiringHash, now_ms: int, expired: int, spend: Callable[[int], None]) -> None:
-        self._whole, self.now_ms, self.expired, self.spend = whole, now_ms, expired, spend
+    def __init__(self, whole: ExpiringHash, now: Now, expired: int, spend: Callable[[int], None]) -> None:
+        self._whole, self.now, self.expired, self.spend = whole, now, expired, spend
 
     def __getitem__(self, field: bytes) -> bytes:
-        if self._whole.deadlines.get(field, self.now_ms + 1) <= self.now_ms:
+        if self.now.has_reached(self._whole.deadlines.get(field, self.now.time_ms + 1)):
             raise KeyError(field)
         return self._whole.members[field]
 
@@ -311,5 +335,9 @@ class _LivingFields(Mapping[bytes, bytes]):
 
     def __iter__(self) -> Iterator[bytes]:
         self.spend(self.expired // _PASSED_PER_UNIT)
-        deadline_of, now_ms = self._whole.deadlines.get, self.now_ms
-        return (field for field in self._whole.members if deadline_of(field, now_ms + 1) > now_ms)
+        deadline_of, now_ms, has_reached = self._whole.deadlines.get, self.now.time_ms, self.now.has_reached
+        return (
+            field
+            for field in self._whole.members
+            if (each := deadline_of(field, now_ms + 1)) > now_ms or not has_reached(each)
+        )

@@ -20,6 +20,7 @@ from operator import itemgetter
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.redis.engine.deadlines import Now, date_of
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.exporting import ExportTarget, MemberEncoder
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter, encoded_length, encoded_string
@@ -73,7 +74,9 @@ def write_expiring_hash(writer: FieldWriter, value: Hash) -> int | None:
     return None."""
     deadlines, ahead_ms = value.deadlines, writer.date_ahead_ms
     dates = {
-        field: max(1, min(deadlines[field] + ahead_ms, DATE_MS_MAX)) for field in value.members if field in deadlines
+        field: max(1, min(date_of(deadlines[field], ahead_ms), DATE_MS_MAX))
+        for field in value.members
+        if field in deadlines
     }
     if not dates:
         return None
@@ -160,11 +163,12 @@ class ExpiringHashEncoder(MemberEncoder):
             self.prefix = (1).to_bytes(DATE_BYTES, "little")  # with this first date, each time is a date
 
     def encode_members(self, pieces: list[bytes]) -> Iterator[bytes]:
+        now = Now(self._target.time_ms, self._target.date_ahead_ms)
         for field, value, deadline in zip(pieces[::3], pieces[1::3], pieces[2::3], strict=True):
-            if deadline and int(deadline) <= self._target.time_ms:
+            if deadline and now.has_reached(int(deadline)):
                 self.count -= 1
                 continue
-            date_ms = min(int(deadline) + self._target.date_ahead_ms, DATE_MS_MAX) if deadline else 0
+            date_ms = min(date_of(int(deadline), now.date_ahead_ms), DATE_MS_MAX) if deadline else 0
             self.dated_fields += bool(deadline)
             if self.type_number == type_numbers.HASH_WITH_TIMES:
                 yield encoded_length(date_ms)

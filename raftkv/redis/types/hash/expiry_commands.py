@@ -15,6 +15,7 @@ from raftkv.commands.refusals import SYNTAX, Refused, invalid_expire_time
 from raftkv.commands.replies import Error, Reply, wrong_arity
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.deadlines import date_of
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, at_least, integer
 from raftkv.redis.handlers.expiry import NO_DEADLINE, NOT_THERE, allow
 from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
@@ -86,12 +87,12 @@ def _expire_fields(
 ) -> list[Reply]:
     """Give fields a deadline, or delete them if it has passed. Return what has happened to each. `are_set`: the command
     has just set them. Then Redis names a repeated field again when it is deleted."""
-    is_over = deadline_ms <= db.keyspace.log_time_ms
+    is_over = db.keyspace.has_reached(deadline_ms)
     members, results = target.members, list[Reply]()
     for field in fields:
         if field not in members:
             results.append(NOT_THERE)
-        elif conditions and not allow(conditions, target.deadlines.get(field), deadline_ms):
+        elif conditions and not allow(db.keyspace, conditions, target.deadlines.get(field), deadline_ms):
             results.append(_NOT_ALLOWED)
         elif is_over:
             target.discard(field)
@@ -211,7 +212,7 @@ def _set_one_field(db: Database, argv: list[bytes]) -> bool:
     if type(target) is not ExpiringHash or unit not in EXPIRY_UNITS or arg != b"FIELDS" or count != b"1":
         return False
     deadline_ms = _deadline(keyspace, argv, text, unit)
-    if deadline_ms <= keyspace.log_time_ms:
+    if keyspace.has_reached(deadline_ms):
         return False
     target.set_all([field, value], keyspace.thresholds)
     target.expire_at(field, deadline_ms)
@@ -239,13 +240,17 @@ def _remaining(db: Database, argv: list[bytes], unit: bytes) -> Reply:
     if found is None:
         return [NOT_THERE] * len(fields)
     unit_ms, counts_from_now = EXPIRY_UNITS[unit]
-    since_ms = db.keyspace.clock_ms if counts_from_now else -db.keyspace.date_ahead_ms
+    keyspace = db.keyspace
 
     def remaining(field: bytes) -> int:
         if field not in found.members:
             return NOT_THERE
-        deadline_ms = found.deadlines.get(field)
-        return NO_DEADLINE if deadline_ms is None else max(0, deadline_ms - since_ms + unit_ms - 1) // unit_ms
+        if (deadline_ms := found.deadlines.get(field)) is None:
+            return NO_DEADLINE
+        time_ms = (
+            keyspace.time_left_ms(deadline_ms) if counts_from_now else date_of(deadline_ms, keyspace.date_ahead_ms)
+        )
+        return max(0, time_ms + unit_ms - 1) // unit_ms
 
     return [remaining(field) for field in fields]
 
@@ -258,7 +263,7 @@ for _name, _unit in (("httl", b"EX"), ("hpttl", b"PX"), ("hexpiretime", b"EXAT")
 
 
 def _deadline(keyspace: Keyspace, argv: list[bytes], text: bytes, unit: bytes) -> int:
-    """Convert a number in `unit` to a deadline in running time."""
+    """Convert a number in `unit` to a deadline."""
     unit_ms, counts_from_now = EXPIRY_UNITS[unit]
     amount_ms = integer(text) * unit_ms
     if amount_ms < 0:
@@ -266,7 +271,7 @@ def _deadline(keyspace: Keyspace, argv: list[bytes], text: bytes, unit: bytes) -
     deadline_ms = amount_ms + (keyspace.log_time_ms if counts_from_now else -keyspace.date_ahead_ms)
     if deadline_ms + keyspace.date_ahead_ms > DATE_MS_MAX:
         raise Refused(invalid_expire_time(argv[0].lower().decode()))
-    return deadline_ms
+    return deadline_ms if counts_from_now else keyspace.deadline_at(amount_ms)
 
 
 def _only_fields(argv: list[bytes]) -> list[bytes]:

@@ -74,7 +74,7 @@ def increx(db: Database, argv: list[bytes]) -> Reply:
         return reply
     if b"ENX" in options and name in db.expires:
         deadline_ms = None
-    if deadline_ms is None or deadline_ms > db.keyspace.log_time_ms:  # otherwise a missing key does not change at all
+    if deadline_ms is None or not db.keyspace.has_reached(deadline_ms):  # else a missing key does not change at all
         db.put(name, text)
     if deadline_ms is not None:
         db.expire_at(name, deadline_ms)

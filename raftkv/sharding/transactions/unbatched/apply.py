@@ -61,5 +61,5 @@ def finish(
     database = keyspace.databases[branch.used.database]
     for key, deadline_ms in deadlines.items():
         if key in database.values:  # a hash goes with its last field
-            database.put_in(key, database.values[key], max(deadline_ms, keyspace.log_time_ms + 1))
+            database.put_in(key, database.values[key], keyspace.now.postponed(deadline_ms))
     return _run(machine, context, branch) if isinstance(change, Commit) else OK
