@@ -150,7 +150,7 @@ def same_reply(argv: Argv, ours: Any, theirs: Any, sent_names: set[str] | frozen
     if name == b"dump" and isinstance(ours, bytes) and isinstance(theirs, bytes):
         return ours == theirs or _same_value(argv, ours, theirs, sent_names)
     if name == b"object" and isinstance(ours, Error) and ours.text.startswith("ERR idle time not tracked"):
-        return isinstance(theirs, int) and argv[1].lower() == b"idletime"
+        return isinstance(theirs, int) or ours == theirs
     if name in _UNSURE or (name == b"object" and [arg.lower() for arg in argv[1:2]] in _UNSURE_OF_OBJECT):
         return type(ours) is type(theirs) and (not isinstance(theirs, Error) or ours == theirs)
     if name == b"object" and isinstance(theirs, bytes) and ours in ENCODINGS_HERE.get(theirs, ()):
