@@ -59,8 +59,10 @@ from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
 from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS
 from raftkv.frontend.parts.staleness import max_lag_ms
+from raftkv.frontend.parts.tracking import Tracking
 from raftkv.frontend.preparation import may_publish
 from raftkv.frontend.script_debugging import note_debug_mode
+from raftkv.frontend.script_reads import returning_reads
 from raftkv.frontend.transaction import (
     QUEUED,
     exec_abort,
@@ -506,11 +508,21 @@ class Dispatcher(msgspec.Struct, eq=False):
             entry = account.limited(argv)
         if entry is not argv:  # the rights that a script takes along need room in the log, too
             self.added_bytes += len(account.limits) // BYTES_PER_COST * BYTES_PER_COST
+        if client.tracking is not None and client.tracking.has_unwrapped_script:
+            entry = self._returning_reads(client.tracking, entry)
         self.commands.append(entry)
         if kind < self.kind:
             self.kind = kind
         self.system = self.system or system
         self.slots.append(AWAITED if client.shows_next_reply() else HIDDEN)
+
+    def _returning_reads(self, tracking: Tracking, entry: list[bytes]) -> list[bytes]:
+        """Wrap the scripts in the next command for the machine, and have their replies unwrapped."""
+        position, translations = len(self.commands), self.slots.translations
+        then = translations.get(position, lambda reply: reply)
+        wrapped, translations[position] = returning_reads(tracking, entry, then)
+        self.added_bytes += sum(map(len, wrapped)) - sum(map(len, entry))
+        return wrapped
 
 
 def cut_pipeline(client: ClientState, commands: list[list[bytes]]) -> tuple[int, int, int]:

@@ -31,6 +31,7 @@ from raftkv.machine.internal_commands import (
     PUT_BACK,
     REWATCH,
     WITH_MESSAGES,
+    WITH_READS,
     WRAPPERS,
     WatchedTransaction,
     decode_transaction,
@@ -47,7 +48,7 @@ ENVELOPE_NAMES: Final = frozenset(
 ONLY_TRANSACTIONS: Final = frozenset({EXEC.lower()})
 """The `names_of` commands that are all transactions without wrappers."""
 
-_ROUTED_LIKE_INNER: Final = frozenset({LIMITED, WITH_MESSAGES, AS_REPLICA, REWATCH, PROVISIONAL})
+_ROUTED_LIKE_INNER: Final = frozenset({LIMITED, WITH_MESSAGES, WITH_READS, AS_REPLICA, REWATCH, PROVISIONAL})
 """These only contain a script or a WATCH."""
 
 ROUTED_BY_CONTENT: Final = frozenset({_ONCE, EXEC, *WRAPPERS}) - _ROUTED_LIKE_INNER
@@ -69,6 +70,7 @@ class Envelope(msgspec.Struct, gc=False):
     origin: the ticket of a client that does not want invalidations for its own writes. 0: any other client.
     needs: `CommandNeeds` in MessagePack, for a write that the sequencer executes on copies.
     returns_messages: whether a script returns its messages with its reply, instead of publishing them.
+    returns_reads: whether a script returns the undeclared keys that it has read with its reply.
     shard: the shard whose keys a command without keys covers.
     is_at_replica: whether the writes of a script get -READONLY.
     permissions: the ACL rules of a script's user.
@@ -83,6 +85,7 @@ class Envelope(msgspec.Struct, gc=False):
     origin: int = 0
     needs: bytes | None = None
     returns_messages: bool = False
+    returns_reads: bool = False
     shard: int | None = None
     is_at_replica: bool = False
     permissions: bytes | None = None
@@ -102,6 +105,8 @@ class Envelope(msgspec.Struct, gc=False):
             prefix += ON_COPIES, self.needs
         if self.returns_messages:
             prefix += WITH_MESSAGES, b""
+        if self.returns_reads:
+            prefix += WITH_READS, b""
         if self.shard is not None:
             prefix += ON_SHARD, b"%d" % self.shard
         if self.is_at_replica:
@@ -165,6 +170,8 @@ def _read_wrapper(envelope: Envelope, name: bytes, argument: bytes) -> None:
         envelope.needs = argument
     elif name == WITH_MESSAGES:
         envelope.returns_messages = True
+    elif name == WITH_READS:
+        envelope.returns_reads = True
     elif name == ON_SHARD:
         envelope.shard = parse_integer(argument)
     elif name == AS_REPLICA:

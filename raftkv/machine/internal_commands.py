@@ -85,6 +85,9 @@ not only the user's name. So every member decides alike, and the state machine n
 WITH_MESSAGES: Final = b"WITHMESSAGES"
 """Runs a script, and replies its reply and an array of (channel, message, whether it is from SPUBLISH)."""
 
+WITH_READS: Final = b"WITHREADS"
+"""Runs a script, and replies its reply and the undeclared keys that it has read. An error stays as it is."""
+
 ON_COPIES: Final = b"ONCOPIES"
 """Marks a write in a branch of a round. Its argument is `CommandNeeds`. It is never executed: the sequencer replaces it
 with EFFECTS (`redis/copies/`)."""
@@ -134,7 +137,19 @@ PUT_BACK: Final = b"PUTBACK"
 """Marks a write that requeues what was popped for a client that is gone. Its argument is the client's ticket."""
 
 WRAPPERS: Final = frozenset(
-    {ON_BEHALF, ON_COPIES, WITH_MESSAGES, ON_SHARD, AS_REPLICA, LIMITED, REWATCH, PROVISIONAL, AWAIT, PUT_BACK}
+    {
+        ON_BEHALF,
+        ON_COPIES,
+        WITH_MESSAGES,
+        WITH_READS,
+        ON_SHARD,
+        AS_REPLICA,
+        LIMITED,
+        REWATCH,
+        PROVISIONAL,
+        AWAIT,
+        PUT_BACK,
+    }
 )
 """Each has one argument, followed by a command."""
 

@@ -34,6 +34,7 @@ KEYS = ["a", "b"]
 STREAMS = ["s", "t"]
 READS = [
     *(f"{read} {key}" for key in KEYS for read in ("GET", "DIRTYGET", "EVAL_RO return(redis.call('get',KEYS[1])) 1")),
+    *(f"{name} return(redis.call('get',ARGV[1])) 0 {key}" for key in KEYS for name in ("EVAL", "EVAL_RO")),
     *(f"XREAD {block} STREAMS {streams}" for block in ("", "BLOCK 500") for streams in ("s 0", "t 0", "s t 0 0")),
 ]
 STEPS = 600

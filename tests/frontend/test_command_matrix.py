@@ -32,6 +32,14 @@ REFUSED = [
     *({"redirect", each} for each in ("follower", *SHARDED)),
 ]
 PAIRS = [pair for pair in map(set, combinations(TRAITS, 2)) if pair not in [*REFUSED, SHARDED] and not pair <= SCRIPTS]
+TRACKED_SCRIPTS = [
+    {"undeclared"},
+    {"undeclared", "once"},
+    {"undeclared", "restricted", "multi", "follower"},
+    {"publishing", "restricted", "other shard"},
+    {"publishing", "cross-shard"},
+    {"publishing", "multi", "cross-shard"},
+]
 QUICK_WAYS = [{"restricted", "script"}]
 WAYS = [
     *({each} for each in TRAITS),
@@ -39,6 +47,7 @@ WAYS = [
     *({"multi", "whole", each} for each in ("restricted", "follower", "publishing", *sorted(SHARDED))),
     {"multi", "whole", "restricted", "script", "other shard"},
     {"restricted", "script", "once", "follower"},
+    *({"tracking", *each} for each in TRACKED_SCRIPTS),
     {"restricted", "publishing", "noloop", "multi", "other shard"},
     {"restricted", "publishing", "noloop", "multi", "cross-shard", "follower"},
 ]

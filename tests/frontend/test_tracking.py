@@ -323,7 +323,7 @@ def test_the_stored_reply_of_a_script_is_not_cached(members: Cluster) -> None:
     once = [b"RAFT.ONCE", b"%d" % reader.ask("raft.session open"), b"1"]
     for _ in range(2):
         assert reader.call(*once, b"EVAL", b"return redis.call('get', KEYS[1])", b"1", b"a") is None
-        assert received(members, reader) == [changed("a")]
+        assert received(members, reader) == [EVERYTHING]
         writer.ask("incr a")
 
 

@@ -22,6 +22,7 @@ ARGV = [b"EVAL", b"return", b"1", b"key"]
 PREFIXES = {
     b"raft.Once 7 1 LIMITED +eval": {"session": SessionStamp(b"raft.Once", b"7", b"1"), "permissions": b"+eval"},
     b"ONBEHALF 9 WITHMESSAGES  ONSHARD 2": {"origin": 9, "returns_messages": True, "shard": 2},
+    b"WITHMESSAGES  WITHREADS  ONSHARD 2": {"returns_messages": True, "returns_reads": True, "shard": 2},
     b"ONSHARD 1 ASREPLICA  LIMITED ": {"shard": 1, "is_at_replica": True, "permissions": b""},
     b"ONCOPIES packed WITHMESSAGES ": {"needs": b"packed", "returns_messages": True},
     b"REWATCH 0": {"held_stamp": 0},

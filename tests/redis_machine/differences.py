@@ -262,8 +262,9 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT TRACKING, when the client runs a script",
-        "tracks all declared keys; Redis tracks only those that the script reads",
-        "keys are tracked before the script runs, possibly on another member",
+        "tracks all declared keys, also those that the script does not read. A reply that needs an undeclared key "
+        "which was not tracked yet is invalidated immediately",
+        "the script may run on another member, and only a key that was tracked before is known to be unchanged",
     ),
     KeyDifference(
         "MONITOR after its permission is revoked",

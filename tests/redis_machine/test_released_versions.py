@@ -236,6 +236,7 @@ def test_internal_commands_have_their_names() -> None:
         b"PROVISIONAL",
         b"PUTBACK",
         b"WITHMESSAGES",
+        b"WITHREADS",
         b"RAFT.GROUPS",
         *(b"ONCOPIES", b"EFFECTS", b"COPYKEYS", b"AWAIT", b"ONSHARD", b"ASREPLICA"),
         *(b"READCATALOG", b"CHANGECATALOG", b"QUERYVIEW"),  # only for an active extension

@@ -64,7 +64,8 @@ class Observation:
         return self.receive(client)
 
     def _connect_sender(self):
-        self._sender = self.connect(2 if "follower" in self.way else 1)
+        member = 2 if "follower" in self.way else 1
+        self._sender = self.connect(member)
         self.ask(self._sender, "CLIENT SETNAME sender")
         if "once" in self.way:
             self._session = self.ask(self._sender, "RAFT.SESSION OPEN")
@@ -72,6 +73,9 @@ class Observation:
             assert self.ask(self._sender, "AUTH app any") == OK
         if "noloop" in self.way:
             assert self.ask(self._sender, "CLIENT TRACKING ON OPTIN NOLOOP") == OK
+        elif "tracking" in self.way:
+            listener = self.ask(self.connect(member), "CLIENT ID")
+            assert self.ask(self._sender, f"CLIENT TRACKING ON REDIRECT {listener}") == OK
 
     def _send(self, line):
         name, *args = line.split()

@@ -16,7 +16,8 @@ as this member's state, or a message about the key is on its way. Four rules mak
   already left behind. If the client heard of the change first, it would put the old value into its cache afterwards.
   A blocked client may wait for hours, so it gets its messages at once. Those about the keys of the blocking read come
   again after the reply.
-- A reply that cannot be tracked is followed by a message about its keys (`Tracking.on_untracked`).
+- A reply that cannot be tracked is followed by a message about its keys (`Tracking.on_untracked`). So is the reply of
+  a script that has read a key without declaring it, unless that key was noted before (`script_reads.py`).
 - Whenever this member may have missed changes, its clients have to drop everything: after a snapshot has replaced the
   state, after a restart inside the process, and again and again while the member is behind (`LAG_MS_MAX`).
 
@@ -34,6 +35,7 @@ from typing import Final, Protocol, Self
 
 import msgspec
 
+from raftkv.acl.rights import SCRIPTS
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Push, Reply
@@ -45,6 +47,7 @@ from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.tables import grown
+from raftkv.redis.engine.versions import SCRIPT_READS_SINCE
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import encode
@@ -111,6 +114,8 @@ class Tracking(msgspec.Struct, eq=False):
     is_broken: whether the client that should get the messages is gone.
     is_marked: whether the client has sent CLIENT CACHING for its next command or transaction.
     is_busy: whether the client expects answers of the machine.
+    has_unwrapped_script: whether a tracked script awaits the wrapper of `script_reads.py`. If it gets none, the client
+        has to drop everything.
     blocked_keys: while the client is blocked, the keys that its command reads. Otherwise None.
     delayed: messages that leave after these answers.
     """
@@ -125,6 +130,7 @@ class Tracking(msgspec.Struct, eq=False):
     is_broken: bool = False
     is_marked: bool = False
     is_busy: bool = False
+    has_unwrapped_script: bool = False
     blocked_keys: frozenset[bytes] | None = None
     delayed: list[list[bytes] | None] = []
     delayed_keys: int = 0
@@ -162,7 +168,9 @@ class Tracking(msgspec.Struct, eq=False):
         self._expect_answers()
         if self.mode == "default":
             for argv in commands:
-                self.table.note(self.client.id, keys_read(specs[argv[0]], argv))
+                if (spec := specs[argv[0]]).name in SCRIPTS:  # it needs a wrapper
+                    return False
+                self.table.note(self.client.id, keys_read(spec, argv))
         return True
 
     def _expect_answers(self) -> None:
@@ -174,9 +182,23 @@ class Tracking(msgspec.Struct, eq=False):
 
     def on_untracked(self, spec: Command | None, argv: list[bytes]) -> None:
         """The reply to this command may be older than a change that nobody will report. Have the client drop it."""
-        if spec is not None and spec.takes(len(argv)) and (keys := keys_read(spec, argv)):
+        if spec is None or not spec.takes(len(argv)):
+            return
+        if spec.name in SCRIPTS:  # it may read any key
+            self.is_busy = True
+            self.tell(None)
+        elif keys := keys_read(spec, argv):
             self.is_busy = True
             self.tell(list(keys))
+
+    def on_undeclared(self, keys: list[bytes] | None) -> None:
+        """A script has read these keys, and its reply is about to be sent. None: any keys. A key that was not noted
+        before the script ran may have changed since, so the client has to drop this reply."""
+        if keys is None:
+            self.tell(None)
+        elif new := [key for key in keys if not self.table.has(self.client.id, key)]:
+            self.table.note(self.client.id, new)
+            self.tell(new)
 
     def on_blocked(self, spec: Command, argv: list[bytes]) -> None:
         """The client begins to wait for a key. It has the replies to all earlier commands."""
@@ -187,6 +209,8 @@ class Tracking(msgspec.Struct, eq=False):
         """Note the keys that a command reads, unless CLIENT CACHING is missing (OPTIN) or forbids it (OPTOUT)."""
         if self.mode != "bcast" and self.is_marked == (self.mode == "optin"):
             self.table.note(self.client.id, keys_read(spec, argv))
+            if spec.name in SCRIPTS and self.table.scripts_return_reads:
+                self.has_unwrapped_script = True
 
     def tell(self, keys: list[bytes] | None) -> None:
         """Send the client one message about these keys. None: any key may have changed."""
@@ -209,6 +233,9 @@ class Tracking(msgspec.Struct, eq=False):
 
     def on_answered(self) -> None:
         """The client has all its answers."""
+        if self.has_unwrapped_script:
+            self.has_unwrapped_script = False
+            self._delay(None)
         self.is_busy, self.blocked_keys = False, None
         if self.delayed:
             self._tell_delayed()
@@ -301,6 +328,7 @@ class TrackingTable(FrontendPart[TrackingClient]):
         if (old := client.tracking) is not None:  # a transaction may change the mode while messages are delayed
             self._drop(old)
             tracking.is_busy, tracking.delayed, tracking.delayed_keys = old.is_busy, old.delayed, old.delayed_keys
+            tracking.has_unwrapped_script = old.has_unwrapped_script
         client.tracking = self.trackings[client.id] = tracking
         if tracking.redirect:
             self.targets[tracking.redirect] += 1
@@ -353,6 +381,18 @@ class TrackingTable(FrontendPart[TrackingClient]):
             self.member.replica.groups.report_changes(wanted)
 
     # ---- reads
+
+    @property
+    def scripts_return_reads(self) -> bool:
+        """Whether all shards know the wrapper of `script_reads.py`."""
+        replica = self.member.replica
+        table = replica.groups.table
+        return (replica.machine_view.version if table is None else table.cluster_version) >= SCRIPT_READS_SINCE
+
+    def has(self, client_id: int, key: bytes) -> bool:
+        """Whether the client will hear of the next change of the key."""
+        readers = self._readers.get(key, ())
+        return readers == client_id if isinstance(readers, int) else client_id in readers
 
     def note(self, client_id: int, keys: Iterable[bytes]) -> None:
         """Note that a client reads these keys. If the table is too large afterwards, the oldest keys leave it, and

@@ -58,6 +58,7 @@ from raftkv.redis.scripting.conversions import FRACTION_STEPS, error_table, lua_
 from raftkv.redis.scripting.earnings import Earnings
 from raftkv.redis.scripting.observed_calls import reporting
 from raftkv.redis.scripting.server_commands import NAMED_VERSION, UNCHECKED_BEFORE
+from raftkv.redis.scripting.undeclared_reads import UndeclaredReads
 from raftkv.redis.used_keys import CommandKeys, KeySteps, simple_keys_of
 
 _VALKEY_VERSION: Final = "7.2.5"
@@ -94,11 +95,18 @@ class SpeculativeWrite(OutOfSteps):
 
 
 def _commands_of(
-    commands: Mapping[bytes, ScriptCommand], version: int, is_counted: bool, is_observed: bool, is_awaited: bool
+    commands: Mapping[bytes, ScriptCommand],
+    version: int,
+    is_counted: bool,
+    is_observed: bool,
+    is_awaited: bool,
+    is_tracked: bool,
 ) -> dict[bytes, PlainCommand]:
     known = known_in(max(version, SECOND_RELEASE), commands)
     for name, each in known.items():
-        handler = reporting(name, each, is_counted=is_counted, is_observed=is_observed, is_awaited=is_awaited)
+        handler = reporting(
+            name, each, is_counted=is_counted, is_observed=is_observed, is_awaited=is_awaited, is_tracked=is_tracked
+        )
         known[name] = each._replace(handler=handler)
     if version < LONG_SCRIPTS_SINCE:
         return {name: (*each[:3], 0, 0) for name, each in known.items()}
@@ -121,6 +129,7 @@ class Caller:
     commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
     allowed: the commands that the script may call within its reach, or nothing if each call needs `permitted`.
     reach: the keys that the script may use in a spread database. None: the database is whole.
+    reads: collects the keys that a script inside WITHREADS reads.
     earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
     has_written: whether a write of the script has succeeded.
     limit_error: the last reply of a command that has met a limit.
@@ -143,6 +152,7 @@ class Caller:
         "last_command",
         "limit_error",
         "reach",
+        "reads",
         "refuses_growth",
         "resp3",
         "rights",
@@ -153,6 +163,7 @@ class Caller:
 
     def __init__(self, runtime: Runtime, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.reach: Reach | None = None
+        self.reads: UndeclaredReads | None = None
         self.specs = {name: each.spec for name, each in commands.items() if each.spec is not None}
         self.keys = CommandKeys(self.specs)
         self.runtime = runtime

@@ -1,4 +1,4 @@
-"""Reports the calls of a script to the statistics, the observers of keys, and the queues of blocked clients.
+"""Reports the calls of a script to the statistics, the observers of keys, the queues of blocked clients, and caches.
 
 Members differ in what they report, so these wrappers must take no steps and change no reply.
 """
@@ -12,8 +12,12 @@ from raftkv.redis.lookups import counting, reads_one_key
 from raftkv.redis.scripting.calls import ScriptCommand
 
 
-def reporting(name: bytes, command: ScriptCommand, *, is_counted: bool, is_observed: bool, is_awaited: bool) -> Handler:
+def reporting(
+    name: bytes, command: ScriptCommand, *, is_counted: bool, is_observed: bool, is_awaited: bool, is_tracked: bool
+) -> Handler:
     handler = _counted(name, command) if is_counted else command.handler
+    if is_tracked and command.spec is not None:
+        handler = _noting_reads(command.spec, handler)
     if is_awaited and command.spec is not None and command.spec.kind is Kind.WRITE:
         handler = _noting_awaited(command.spec, handler)
     return _observed(handler) if is_observed else handler
@@ -53,6 +57,16 @@ def _observed(handler: Handler) -> Handler:
         keyspace = db.keyspace
         if keyspace.observers is not None:
             keyspace.observers.on_command(db.number, argv, not keyspace.is_scripting)
+        return handler(db, argv)
+
+    return call
+
+
+def _noting_reads(spec: Command, handler: Handler) -> Handler:
+    def call(db: Database, argv: list[bytes]) -> Reply:
+        caller = db.keyspace.host.runner.caller
+        if caller.reads is not None and "readonly" in spec.meant(argv).flags:
+            caller.reads.add(caller.keys.named_keys(argv))
         return handler(db, argv)
 
     return call

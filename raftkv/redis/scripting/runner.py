@@ -106,7 +106,7 @@ class Runner:
         self.speculated: list[bytes] | None = None
         self._limits = ScriptLimits(self.caller)
         self._old_limits = OldScriptLimits(self.runtime)
-        self._use = -1, False, False, False
+        self._use = -1, False, False, False, False
         """The arguments for which `caller.commands` was made."""
 
     def run(
@@ -148,6 +148,7 @@ class Runner:
             keyspace.meter.counts_script,
             keyspace.observers is not None,
             bool(keyspace.script_writes.awaited),
+            caller.reads is not None,
         )
         if use != self._use:
             self._use = use
