@@ -318,7 +318,7 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         return exec_abort(TOO_MANY_MESSAGES)
     frontend.stats.commands += len(transaction.queue)
     if transaction.own_commands:
-        _move_messages_into_machine(frontend, transaction)
+        _move_messages_into_machine(client, transaction)
     if transaction.own_commands and any(is_procedure(spec) for spec, _ in transaction.queue):
         refusal = procedure_transactions.refusal(client, transaction)
         client.end_transaction()
@@ -353,9 +353,11 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     return ForMachine(watches.kind, argv, watches.on_reply, cost)
 
 
-def _move_messages_into_machine(frontend: Frontend, transaction: Transaction) -> None:
+def _move_messages_into_machine(client: ClientState, transaction: Transaction) -> None:
     """The connection publishes after the machine's commands, and so after the messages of scripts. To keep its place, a
-    message before a script becomes a script, too."""
+    message before a script becomes a script, too. That needs the permission for EVAL, because a request that waits is
+    checked again."""
+    frontend, rights = client.frontend, client.account.rights
     queue, script_spec = transaction.queue, frontend.commands.get(b"eval")
     if script_spec is None or frontend.replica.machine_view.version < SUBSCRIBER_COUNTS_SINCE:
         return
@@ -363,8 +365,10 @@ def _move_messages_into_machine(frontend: Frontend, transaction: Transaction) ->
     for at, (spec, argv) in enumerate(queue[:last]):
         if spec.name in ("publish", "spublish") and len(argv[1]) <= NAME_BYTES_MAX:
             script = b"return redis.call('%b', ARGV[1], ARGV[2])" % spec.name.encode()
-            queue[at] = script_spec, [b"EVAL", script, b"0", *argv[1:]]
-            transaction.own_commands -= 1
+            call = [b"EVAL", script, b"0", *argv[1:]]
+            if rights is None or rights.denial(call) is None:
+                queue[at] = script_spec, call
+                transaction.own_commands -= 1
 
 
 def _compares_too_much(frontend: Frontend, transaction: Transaction) -> bool:

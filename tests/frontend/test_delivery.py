@@ -134,13 +134,15 @@ def test_a_message_whose_confirmation_is_lost_arrives_once(three):
     assert received(subscriber) == []
 
 
-def test_a_member_that_was_never_linked_gets_the_messages(make_cluster):
+def test_a_member_that_was_never_linked_gets_the_messages(make_cluster, monkeypatch):
     cluster = make_cluster(voters=3)
     cluster.open(3)
     subscriber = subscribed(cluster, 3)
-    cluster.open(2)
-    cluster._links[2].users[0].on_link_down(3)
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster, "link", lambda *_: None)
+        cluster.open(2)
     cluster.connect(at=2).ask("PUBLISH c 1")
+    cluster.advance(300)
     cluster.link(2, 3)
     assert received(subscriber) == ["1"]
 
@@ -392,6 +394,16 @@ def test_publish_does_not_overtake_a_notification_whose_reply_the_leader_has_sen
     assert publisher.pipeline("SET k 1", "PUBLISH c 2") == [OK, 1]
     release()
     assert received(subscriber) == ["set", "2"]
+
+
+def test_publish_before_a_script_of_its_transaction_needs_no_permission_for_eval(members):
+    admin = members.connect()
+    sha = admin.ask(f"SCRIPT LOAD {TELL}").decode()
+    assert admin.ask("ACL SETUSER bob on nopass ~* &* +@all -eval") == OK
+    subscriber, publisher = subscribed(members, 1), publisher_at(members, 1)
+    assert publisher.ask("AUTH bob any") == OK
+    assert publisher.pipeline("MULTI", "PUBLISH c 1", f"EVALSHA {sha} 0 2", "EXEC")[-1] == [1, None]
+    assert sorted(received(subscriber)) == ["1", "2"]
 
 
 @pytest.mark.parametrize("late", [log_to, frames_to])
