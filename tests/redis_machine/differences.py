@@ -65,8 +65,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "system clock changes",
-        "do not affect expiration, even with EXPIREAT; in Redis, they shift all TTLs",
-        "a wrong clock must not expire keys early or late",
+        "affect only absolute deadlines, such as those of EXPIREAT. In Redis, they shift all TTLs",
+        "a wrong clock must not end a TTL early",
     ),
     KeyDifference(
         "SET, GETEX ... with an expiration time in the past",
