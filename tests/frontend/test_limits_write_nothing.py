@@ -172,8 +172,10 @@ def test_a_script_on_copies_is_refused(sharded, name):
     ("read", "text"),
     [
         (words("SUNION {a}set {b}none"), "not carried out"),
+        (words("LCS {a}medium {b}none"), "Insufficient memory"),
+        ([b"EVAL_RO", *script("while true do end", b"{b}none")[1:]], "script-steps-max"),
     ],
-    ids=["size of the copies"],
+    ids=["size of the copies", "command", "script"],
 )
 def test_a_read_on_copies_is_refused_with_the_writes_of_its_transaction(sharded, monkeypatch, read, text):
     cluster, client = sharded

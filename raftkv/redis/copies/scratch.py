@@ -164,7 +164,7 @@ class Scratch:
     def write(
         self, command: list[bytes], groups: Mapping[bytes, int], copiers: Mapping[int, Copier]
     ) -> tuple[Reply, dict[int, GroupEffects]]:
-        """Return the reply and the effects. `groups`: that of each key.
+        """Return the reply and the effects. `groups`: that of each key. It also takes the reads of a transaction.
 
         Raises Refused at a limit, if a group's copier is full, or if the command lacks a key that it would reach in its
         own group.
@@ -178,7 +178,7 @@ class Scratch:
             raise Refused(undeclared_key(self._keyspace.missed_keys[0]))
         if self._scripts.stop is not None:
             raise Refused(self._scripts.stop.refusal)
-        self.units += self._keyspace.budget.units
+        self.units += self._scripts.units + self._scripts.read_units + self._scripts.reply_units
         if not is_automatic(self._keyspace):
             self._count_scripts()
         if (known := as_partial(argv)) is not None:
