@@ -5,6 +5,7 @@ Members 1 to 3 are group 1, 4 to 6 group 2, and member 7 is group 3. The keys b,
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
 
 import pytest
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error
+from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
 from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
 from raftkv.redis.engine.locks import KeySet, Locks
@@ -345,6 +347,21 @@ def test_a_watched_key_does_not_expire_while_it_is_locked(three, gate, commits) 
     assert client.ask("EXISTS b") == commits
 
 
+@pytest.mark.parametrize("at", [2, 5])
+@pytest.mark.parametrize(("write", "reply"), [("RPUSH b job", [b"b", b"job"]), ("DEL b", NULL_ARRAY)])
+def test_a_timeout_waits_for_a_locked_queue(three, gate, monkeypatch, at, write, reply) -> None:
+    worker = send(three, at, "BLPOP b 0.1")
+    gate.run_until(Commit, three.connect(at=3), "MULTI", "SET a 1", write, "EXEC")
+    three.advance(200)
+    assert worker.is_silent
+    with monkeypatch.context() as patch:  # the read is answered before the worker is served
+        patch.setattr(three.replicas[1]._queue, "choose", lambda *_: [])
+        gate.open()
+        three.advance(50)
+    three.connect().ask("RPUSH b later")
+    assert worker.wait() == reply
+
+
 def test_a_timeout_gives_the_error_if_the_read_of_a_locked_queue_is_refused(three, gate) -> None:
     worker, refusal = send(three, 2, "BLPOP b 0.1"), Error("ERR no writes")
     gate.run_until(Commit, three.connect(at=3), "DEL a b")
@@ -352,6 +369,17 @@ def test_a_timeout_gives_the_error_if_the_read_of_a_locked_queue_is_refused(thre
     three.replicas[1].group.admission.checks.append(lambda _, argv: refusal if argv[0] == b"BLPOP" else None)
     gate.open()
     assert worker.wait() == refusal
+
+
+def test_xread_begins_to_wait_while_its_stream_is_locked(three, gate, monkeypatch) -> None:
+    begin, held = RepeatedReads.begin, []
+    monkeypatch.setattr(RepeatedReads, "begin", lambda *given, **more: held.append(partial(begin, *given, **more)))
+    reader = send(three, 5, "XREAD BLOCK 0 STREAMS b 0")
+    gate.run_until(Commit, three.connect(at=3), "MULTI", "SET a 1", "XADD b 1-1 f v", "EXEC")
+    held.pop()()
+    three.advance(50)
+    gate.open()
+    assert reader.wait() == [[b"b", [[b"1-1", [b"f", b"v"]]]]]
 
 
 def test_locks_are_in_snapshots(three, gate) -> None:
