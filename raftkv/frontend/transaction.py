@@ -36,6 +36,7 @@ from raftkv.frontend.internal_requests import InternalRequest
 from raftkv.frontend.no_reply import ForMachine, NoReply
 from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
+from raftkv.frontend.parts.pubsub.scripted import as_script
 from raftkv.frontend.parts.pubsub.subscriptions import NAME_BYTES_MAX
 from raftkv.frontend.preparation import PreparedCommands, prepare
 from raftkv.frontend.procedures import is_procedure
@@ -318,7 +319,7 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
         return exec_abort(TOO_MANY_MESSAGES)
     frontend.stats.commands += len(transaction.queue)
     if transaction.own_commands:
-        _move_messages_into_machine(client, transaction)
+        _move_messages_into_machine(frontend, transaction)
     if transaction.own_commands and any(is_procedure(spec) for spec, _ in transaction.queue):
         refusal = procedure_transactions.refusal(client, transaction)
         client.end_transaction()
@@ -353,22 +354,17 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     return ForMachine(watches.kind, argv, watches.on_reply, cost)
 
 
-def _move_messages_into_machine(client: ClientState, transaction: Transaction) -> None:
+def _move_messages_into_machine(frontend: Frontend, transaction: Transaction) -> None:
     """The connection publishes after the machine's commands, and so after the messages of scripts. To keep its place, a
-    message before a script becomes a script, too. That needs the permission for EVAL, because a request that waits is
-    checked again."""
-    frontend, rights = client.frontend, client.account.rights
+    message before a script becomes a script, too."""
     queue, script_spec = transaction.queue, frontend.commands.get(b"eval")
     if script_spec is None or frontend.replica.machine_view.version < SUBSCRIBER_COUNTS_SINCE:
         return
     last = max((at for at, (spec, _) in enumerate(queue) if spec.name in ("eval", "evalsha", "fcall")), default=0)
     for at, (spec, argv) in enumerate(queue[:last]):
         if spec.name in ("publish", "spublish") and len(argv[1]) <= NAME_BYTES_MAX:
-            script = b"return redis.call('%b', ARGV[1], ARGV[2])" % spec.name.encode()
-            call = [b"EVAL", script, b"0", *argv[1:]]
-            if rights is None or rights.denial(call) is None:
-                queue[at] = script_spec, call
-                transaction.own_commands -= 1
+            queue[at] = script_spec, as_script(argv)
+            transaction.own_commands -= 1
 
 
 def _compares_too_much(frontend: Frontend, transaction: Transaction) -> bool:

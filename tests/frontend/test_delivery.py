@@ -396,14 +396,14 @@ def test_publish_does_not_overtake_a_notification_whose_reply_the_leader_has_sen
     assert received(subscriber) == ["set", "2"]
 
 
-def test_publish_before_a_script_of_its_transaction_needs_no_permission_for_eval(members):
+def test_publish_precedes_a_later_script_of_its_transaction_for_a_user_without_eval(members):
     admin = members.connect()
     sha = admin.ask(f"SCRIPT LOAD {TELL}").decode()
     assert admin.ask("ACL SETUSER bob on nopass ~* &* +@all -eval") == OK
     subscriber, publisher = subscribed(members, 1), publisher_at(members, 1)
     assert publisher.ask("AUTH bob any") == OK
     assert publisher.pipeline("MULTI", "PUBLISH c 1", f"EVALSHA {sha} 0 2", "EXEC")[-1] == [1, None]
-    assert sorted(received(subscriber)) == ["1", "2"]
+    assert received(subscriber) == ["1", "2"]
 
 
 @pytest.mark.parametrize("late", [log_to, frames_to])
