@@ -288,6 +288,11 @@ def is_once(command: list[bytes]) -> bool:
     return bool(command) and command[0].lower() == _ONCE
 
 
+def is_probe(command: list[bytes]) -> bool:
+    """Whether this only asks if a blocking command would have to wait."""
+    return command[0] == AWAIT
+
+
 def inside_once(command: list[bytes]) -> list[bytes]:
     """Return what a RAFT.ONCE hands to the state machine, with its other wrappers. Any other command stays."""
     return command[3:] if is_once(command) else command
