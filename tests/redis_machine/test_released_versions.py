@@ -192,13 +192,15 @@ def test_entries_have_the_form_of_old_logs() -> None:
     with_moment = b"\x9a" + without_moment[1:] + b"\x00"
     without_guard = b"\x9c" + with_moment[1:] + b"\xc2\x00"
     with_guard = b"\x9d" + without_guard[1:] + b"\xc0"
-    encoded = b"\x9e" + with_guard[1:] + b"\xc2"
+    without_published = b"\x9e" + with_guard[1:] + b"\xc2"
+    encoded = b"\x9f" + without_published[1:] + b"\x90"
     assert msgspec.msgpack.encode(batch) == encoded, (
         "Old logs and older members have another form of Batch: add a new field only at the end, with a default that"
         " keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
     for form in (
         encoded,
+        without_published,
         with_guard,
         without_guard,
         with_moment,
@@ -207,7 +209,7 @@ def test_entries_have_the_form_of_old_logs() -> None:
         without_origins,
         without_waiters,
     ):
-        assert msgspec.msgpack.decode(form, type=Batch) == batch
+        assert msgspec.msgpack.encode(msgspec.msgpack.decode(form, type=Batch)) == encoded
 
 
 def test_transactions_have_the_form_of_old_logs() -> None:
