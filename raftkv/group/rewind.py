@@ -11,12 +11,12 @@ snapshot in memory, from which the next rewind begins. No entry is then applied 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from raftkv.errors import BrokenInvariant
+from raftkv.errors import BrokenInvariant, Unsupported
 from raftkv.group.changes.chain import ChangeChain
 from raftkv.group.snapshots.slices import Slices, all_slices
 from raftkv.group.state import LoggedEntry, ReplicatedState
@@ -61,8 +61,12 @@ class Rewinder:
 
     def _keep_in_memory(self, term: int) -> None:
         state = self._state
-        with suppress(Exception):  # a subclass's bug is reported when a snapshot is due
+        try:
             slices = list(all_slices(state.system_machine.snapshot(), snapshot_slices(state.machine)))
+        except Exception as error:  # a subclass's bug is reported when a snapshot is due
+            if isinstance(error, Unsupported) and not state.applied:  # it takes none, on any member
+                state.rewind = None
+        else:
             self._in_memory = Snapshot(state.meta(term, ""), slices.__iter__)
 
     def forget_until(self, index: int) -> None:

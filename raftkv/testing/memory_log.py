@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.commands.replies import Reply
+from raftkv.errors import Unsupported
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.undo import Undoing, UndoNeeded
 
@@ -21,11 +22,15 @@ class MemoryLog:
         self._begin()
 
     def _begin(self) -> None:
-        self._snapshot = list(self._machine.snapshot()) if self._can_undo else []
+        try:
+            self._snapshot = list(self._machine.snapshot()) if self._can_undo else []
+        except Unsupported:
+            self._can_undo = False
         self._entries: list[tuple[NewContext, list[list[bytes]]]] = []
 
     def apply(self, new_context: NewContext, commands: list[list[bytes]]) -> tuple[list[Reply], Context]:
         context = new_context()
+        context.can_undo = self._can_undo
         if self._can_undo:
             self._entries.append((new_context, commands))
         try:

@@ -3,13 +3,15 @@
 import pytest
 
 from raftkv.commands.replies import OK, Error, Push
-from raftkv.errors import CommandError
+from raftkv.errors import CommandError, Unsupported
 from raftkv.group.state import ReplicatedState
+from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.redis.extensions.views.live import LiveView
 from raftkv.redis.machine import RedisMachine
 from raftkv.testing import Harness
 from tests.support.limits import use_tables_above
 from tests.support.moving import Moving
+from tests.support.replies import says
 from tests.support.undos import is_undone, state_of, stopped
 
 
@@ -223,6 +225,67 @@ def test_the_harness_undoes():
 
 
 # ---- machines that are built on the Redis machine
+
+
+class Wrapper(StateMachine):
+    name, version, commands = "wrapper", int(RedisMachine.version), RedisMachine.commands
+
+    def __init__(self):
+        self.inner = RedisMachine()
+
+    def handle_write(self, context, commands):
+        return self.inner.handle_write(context, commands)
+
+    def handle_read(self, context, commands):
+        return self.inner.handle_read(context, commands)
+
+    def state_hash(self):
+        return self.inner.state_hash()
+
+
+class WithoutSnapshots(RedisMachine):
+    def snapshot(self):
+        raise Unsupported("it takes no snapshots")
+
+
+class ReadingFirst(RedisMachine):
+    def handle_write(self, context, commands):
+        replies = super().handle_write(context, [])
+        for position, argv in enumerate(commands):
+            self.handle_read(ReadContext(context.time_ms), [[b"GET", b"rule"]])
+            replies += super().handle_write(context.part(position, position + 1), [argv])
+        return replies
+
+
+@pytest.mark.parametrize("machine", [Wrapper, WithoutSnapshots])
+def test_a_machine_that_cannot_be_rewound_keeps_the_writes(make_cluster, machine):
+    cluster = make_cluster(voters=3, machine_class=f"{__name__}:{machine.__name__}")
+    client = cluster.connect()
+    assert says(client.call(*stopped()), "stack overflow")
+    assert client.ask("GET k") == b"1"
+    assert_equal(cluster)
+    harness = Harness(machine)
+    with pytest.raises(CommandError, match="stack overflow"):
+        harness.call(*stopped())
+    assert harness.call("GET", "k") == b"1"
+
+
+def test_a_read_between_the_parts_of_an_entry_does_not_begin_it_again(make_cluster):
+    cluster = make_cluster(voters=3, machine_class=f"{__name__}:ReadingFirst")
+    client, counting = cluster.connect(), [b"EVAL", b"return redis.call('INCR', 'k')", b"0"]
+    assert client.call(*counting) == 1
+    assert is_undone(client.call(*stopped()))
+    client.send(counting, stopped(), counting)
+    assert [is_undone(reply := client.wait()) or reply for _ in range(3)] == [2, True, 3]
+    assert_equal(cluster)
+
+
+def test_a_read_of_one_member_does_not_change_the_random_numbers(make_cluster):
+    cluster = make_cluster(voters=3, machine_class=f"{__name__}:Wrapper")
+    client, drawing = cluster.connect(), [b"EVAL", b"redis.call('RPUSH', 'drawn', math.random(1e9))", b"0"]
+    client.call(*drawing)
+    client.send(drawing, [b"GET", b"k"], drawing)
+    assert_equal(cluster)
 
 
 class WithBadSnapshots(RedisMachine):

@@ -184,6 +184,7 @@ class Keyspace:
 
     __slots__ = (
         "_capped_thresholds",
+        "_entry_index",
         "_frozen",
         "_frozen_max",
         "_pinned_random",
@@ -302,6 +303,7 @@ class Keyspace:
         self._pinned_random: Random | None = None
         self._reading_random = Random(0)
         self.entry: Context | None = None
+        self._entry_index: int | None = None
         self.budget = self.entry_budget = self.reading_budget = Budget()
         self.bounded_budgets = admitted_budgets(is_bounded=True)
         """For the next transaction. Most spend nothing, so these are replaced only after one that did."""
@@ -364,7 +366,8 @@ class Keyspace:
     @property
     def can_undo(self) -> bool:
         """Whether a command that meets a limit ends with nothing written. In a commit, it is too late for that."""
-        return not self.is_committing and not self.is_before(UNDO_SINCE)
+        entry = self.entry
+        return not self.is_committing and (entry is None or (entry.can_undo and entry.version >= UNDO_SINCE))
 
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and
@@ -408,7 +411,9 @@ class Keyspace:
 
     def advance(self, entry: Context) -> None:
         """Begin an entry: set the log time, and remove some of the keys and fields whose deadline has passed."""
-        if self.entry is None or entry.index != self.entry.index:  # one entry may come in several parts
+        # One entry may come in several parts. A machine around this one may read in between, even on one member alone.
+        if entry.index != self._entry_index or (self.entry is None and entry.version < UNDO_SINCE):
+            self._entry_index = entry.index
             self.budget = self.entry_budget = unlimited() if entry.version == 1 else Budget()
             if entry.version >= DEFER_SINCE:
                 self.budget.defer_after = ENTRY_COST_MAX
@@ -417,6 +422,8 @@ class Keyspace:
             self.script_steps = self.attempts = 0
             self.undone_attempt = 0 if entry.undone is None else entry.undone.attempt
             self.message_places = []
+        elif self.entry is None:
+            self.budget = self.entry_budget
         self.entry = entry
         if self._capped_thresholds is not self.configured_thresholds:
             self._choose_thresholds()
