@@ -469,7 +469,7 @@ class Keyspace:
 
     def _runs_everywhere(self, argv: list[bytes]) -> bool:
         spec = self.registry.commands.get(argv[0].lower())
-        return self.is_committing if spec is None else spec.kind is WRITE
+        return spec is not None and spec.kind is WRITE
 
     def stop_transaction(self, stop: Stop) -> None:
         """Note that a command which all members execute has met a limit. This concerns only a transaction in an entry,
