@@ -32,10 +32,10 @@ from raftkv.redis.rdb import listpack
 from raftkv.redis.scripting.host import sha_of
 from raftkv.redis.types.string import rope
 from raftkv.redis.used_keys import COUNTED
-from raftkv.testing.simulator.simulation import run as simulate
 from raftkv.wire.resp_encode import encode
 from tests.integration.site import Section
 from tests.redis_machine.casework import START_MS, context
+from tests.simulator.simulation import run as simulate
 from tests.support.handler_tables import READ_HANDLERS, SILENT_HANDLERS, WRITE_HANDLERS
 
 pytestmark = pytest.mark.slow
@@ -609,7 +609,7 @@ def test_commands_of_scripts() -> None:
 @pytest.mark.long
 def test_a_cluster_does_the_same_without_compiled_functions() -> None:
     """The digest covers everything that happens in the simulated cluster, the final states included."""
-    program = "from raftkv.testing.simulator.simulation import run; print(run(5).digest)"
+    program = "from tests.simulator.simulation import run; print(run(5).digest)"
     pure = subprocess.run(
         [sys.executable, "-c", program],
         env={**os.environ, "RAFTKV_PURE": "1"},

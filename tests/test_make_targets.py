@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.testing.simulator.scenario import (
+from tests.simulator.scenario import (
     BACKLOG_SEEDS,
     FOLLOWER_COMMIT_SEEDS,
     REPLACEMENT_SEEDS,

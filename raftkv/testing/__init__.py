@@ -1,11 +1,10 @@
-"""Tools for testing state machines and extensions (docs/guides/testing.md), and raftkv itself.
+"""Tools for testing state machines and extensions (docs/guides/testing.md).
 
 harness.py       `Harness` executes commands without a server
 cluster.py       `EmbeddedCluster` runs real members in this process
 fixtures.py      the pytest fixture for such a cluster
 code_check.py    `check_code` tries new code on existing data
 conformance.py   finds nondeterminism
-simulator/       simulates whole clusters with faults, to test raftkv itself: `python -m raftkv.testing --seed 7`
 """
 
 from importlib import import_module

@@ -1,8 +1,6 @@
-"""The errors with which a simulation or a conformance check reports that a rule was broken."""
+"""The error with which a simulation or a conformance check reports that a rule was broken."""
 
 from __future__ import annotations
-
-from dataclasses import dataclass, field
 
 
 class RuleBroken(AssertionError):
@@ -12,23 +10,3 @@ class RuleBroken(AssertionError):
         super().__init__(f"{rule}: {what}")
         self.rule = rule
         self.what = what
-
-
-@dataclass(eq=False)
-class SimulationFailed(AssertionError):
-    """The run of `seed` broke `rule`. `events` has the last events before that, oldest first."""
-
-    seed: int
-    rule: str
-    what: str
-    now_us: int
-    events: list[str] = field(repr=False)
-    groups: int = 1
-
-    def __str__(self) -> str:
-        option = f" --groups {self.groups}" if self.groups > 1 else ""
-        arguments = f' ARGS="{option.strip()}"' if option else ""
-        return (
-            f"seed {self.seed}, after {self.now_us / 1e6:.3f} simulated seconds: {self.rule}: {self.what}\n"
-            f"replay: python -m raftkv.testing {self.seed}{option}    (or: make sim SEED={self.seed}{arguments})"
-        )

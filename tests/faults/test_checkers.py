@@ -6,7 +6,6 @@ import shutil
 
 import pytest
 
-from raftkv.testing.failure import SimulationFailed
 from tests.faults.__main__ import parse_workload
 from tests.faults.runner import run
 from tests.faults.topology import ROOT, Topology
@@ -14,6 +13,7 @@ from tests.faults.workloads import journal
 from tests.faults.workloads.availability import NoErrors, Stable
 from tests.faults.workloads.conveyor import Conveyor
 from tests.faults.workloads.lists import Lists
+from tests.simulator.failure import SimulationFailed
 from tests.support.archives import restored
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.deep]

@@ -19,7 +19,6 @@ from random import Random
 
 from hypothesis import HealthCheck, given, seed, settings
 
-from raftkv.testing.simulator.seeds import collect_rarely
 from tests.redis_machine import server_commands
 from tests.redis_machine.casework import run_on_connection, run_on_machine
 from tests.redis_machine.differential import FAMILIES, families
@@ -28,6 +27,7 @@ from tests.redis_machine.servers import Server
 from tests.redis_machine.side_by_side import MARKS, MODES, Marks, Mode, Sides
 from tests.redis_machine.test_notifications import compare
 from tests.redis_machine.words import DATABASES, Argv
+from tests.simulator.seeds import collect_rarely
 from tests.support.cases import CASES
 from tests.support.redis_server import RespConnection, start_redis_server
 from tests.support.server_programs import server_program

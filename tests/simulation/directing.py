@@ -12,10 +12,10 @@ from raftkv.group.settings import GroupSettings, SnapshotSettings
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
-from raftkv.testing.simulator.history import Operation
-from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
+from tests.simulator.history import Operation
+from tests.simulator.member import SimulatedMember
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 PATIENT = RaftSettings(election_timeout_ms_min=60_000, election_timeout_ms_max=120_000, heartbeat_interval_ms=20)
 """No member begins an election by itself."""

@@ -59,10 +59,10 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches, WatchTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore
-from raftkv.testing.simulator import simulation
-from raftkv.testing.simulator.scenario import Scenario, draw_scenario
 from raftkv.wire.peer import PROTOCOL_VERSION, LeaderSync, PeerMessage
 from tests.raft.mutants import counts_learners
+from tests.simulator import simulation
+from tests.simulator.scenario import Scenario, draw_scenario
 
 Mutant = Callable[[pytest.MonkeyPatch], None]
 Kind = Callable[[int], Scenario]

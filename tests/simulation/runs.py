@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
-from raftkv.testing.simulator.simulation import run
+from tests.simulator.simulation import run
 
 first_run = cache(run)
 """The report of a seed's run. The first test that asks for it pays for it."""

@@ -24,12 +24,12 @@ from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.resolver import Resolver
 from raftkv.sharding.transactions.unbatched import apply as unbatched
 from raftkv.sharding.transactions.unbatched.coordinator import Coordinator
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_across as directed
 from tests.simulation.test_group_mutants import with_moves
 from tests.simulation.text_mutants import put_back, wrong_code
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 from tests.support.unbatched import without_rounds
 
 WRITE, FLUSH, SCRIPT = (partial(directed.test_a_write_waits_for_a_lock, *case) for case in directed.WRITES)

@@ -9,9 +9,9 @@ import pytest
 from raftkv.datadir import auto_id, origin
 from raftkv.raft import changes, reads
 from raftkv.raft.membership import Membership
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import AUTO_FAULTS, AUTO_SEEDS_FROM, Scenario, draw_scenario
-from raftkv.testing.simulator.simulation import Simulation
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import AUTO_FAULTS, AUTO_SEEDS_FROM, Scenario, draw_scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 

@@ -6,8 +6,8 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.bookings import BankStep, check_bookings
-from raftkv.testing.simulator.history import Operation, Outcome
+from tests.simulator.bookings import BankStep, check_bookings
+from tests.simulator.history import Operation, Outcome
 
 BOOKED = {b"A": b"<1>", b"B": b"<1>"}, {b"A": -5, b"B": 5}
 EMPTY = {b"A": b"", b"B": b""}, {b"A": 0, b"B": 0}

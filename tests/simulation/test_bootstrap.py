@@ -13,11 +13,11 @@ from raftkv.group.settings import GroupSettings
 from raftkv.raft.node import Node
 from raftkv.raft.state import RaftState
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from raftkv.wire.resp_encode import encode
 from tests.group.alone import Catch
 from tests.simulation.directing import IMPATIENT, leader_of
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 TIMEOUT_MS = 3000
 NEVER = 0

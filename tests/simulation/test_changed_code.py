@@ -19,13 +19,14 @@ from raftkv.group.state import ReplicatedState
 from raftkv.machine.declared.executor import _record_effects
 from raftkv.machine.declared.stored_form import StoredForm
 from raftkv.sharding.replica import ShardedReplica
-from raftkv.testing.failure import RuleBroken, SimulationFailed
-from raftkv.testing.simulator.clients import _ClientRequest
-from raftkv.testing.simulator.invariants.state_machine_safety import StateMachineSafety
-from raftkv.testing.simulator.member import Observer
-from raftkv.testing.simulator.scenario import draw_scenario
-from raftkv.testing.simulator.simulation import Simulation
+from raftkv.testing.failure import RuleBroken
 from tests.simulation.text_mutants import put_back
+from tests.simulator.clients import _ClientRequest
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.invariants.state_machine_safety import StateMachineSafety
+from tests.simulator.member import Observer
+from tests.simulator.scenario import draw_scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

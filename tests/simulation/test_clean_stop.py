@@ -12,10 +12,10 @@ from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave, without_new_entries
 from raftkv.runtime.early_snapshots import SETTLE_MS_MAX
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.test_changed_code import Original
 from tests.simulation.text_mutants import put_back
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

@@ -9,10 +9,10 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.group.log_time import LogTime
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.clock import HOUR_MS, YEAR_MS
-from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import IMPATIENT, directed, leader_of, restart
+from tests.simulator.clock import HOUR_MS, YEAR_MS
+from tests.simulator.member import SimulatedMember
+from tests.simulator.simulation import Simulation
 from tests.support.current import current
 
 pytestmark = pytest.mark.slow

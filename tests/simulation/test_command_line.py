@@ -1,4 +1,4 @@
-"""The command `python -m raftkv.testing`."""
+"""The command `python -m tests.simulator`."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ PROGRAM = """
 import sys
 from raftkv.raft.node import Node
 Node.send_after_sync = lambda self, peer, message, needs_entries=True: self.send(peer, message)
-sys.argv = ["raftkv.testing", *sys.argv[1:]]
+sys.argv = ["tests.simulator", *sys.argv[1:]]
 import runpy
-runpy.run_module("raftkv.testing", run_name="__main__")
+runpy.run_module("tests.simulator", run_name="__main__")
 """
 
 
@@ -25,13 +25,13 @@ def call(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_a_seed_that_breaks_no_rule() -> None:
-    done = call("-m", "raftkv.testing", "3")
+    done = call("-m", "tests.simulator", "3")
     assert done.returncode == 0, done.stderr
     assert done.stdout.startswith("1 seed, 0 failed")
 
 
 def test_several_seeds() -> None:
-    done = call("-m", "raftkv.testing", "--seed", "1", "--seeds", "5", "--jobs", "2")
+    done = call("-m", "tests.simulator", "--seed", "1", "--seeds", "5", "--jobs", "2")
     assert done.returncode == 0, done.stderr
     assert done.stdout.startswith("5 seeds, 0 failed")
 
@@ -42,5 +42,5 @@ def test_a_failure_names_the_seed_the_rule_and_the_command_that_shows_it_again(t
     assert done.returncode == 1
     assert "seed 3" in done.stderr
     assert "durable before promised" in done.stderr
-    assert "python -m raftkv.testing 3" in done.stderr
+    assert "python -m tests.simulator 3" in done.stderr
     assert "VoteReply" in trace.read_text() or "VoteRequest" in trace.read_text()

@@ -8,12 +8,12 @@ import sys
 
 import pytest
 
-from raftkv.testing.simulator.simulation import run
 from tests.simulation.runs import first_run
+from tests.simulator.simulation import run
 
 pytestmark = pytest.mark.long
 
-PROGRAM = "import sys; from raftkv.testing.simulator.simulation import run; print(run(int(sys.argv[1])).digest)"
+PROGRAM = "import sys; from tests.simulator.simulation import run; print(run(int(sys.argv[1])).digest)"
 
 
 @pytest.mark.parametrize("seed", [1, 2, 5])

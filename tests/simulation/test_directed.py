@@ -9,14 +9,14 @@ from raftkv.group.request import INTERNAL, LONG_WEIGHT, Request
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
-from raftkv.testing.simulator.history import Operation, Outcome
-from raftkv.testing.simulator.linearizability import check_history
-from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.network import Network
-from raftkv.testing.simulator.simulation import Simulation
 from tests.group.alone import Catch
 from tests.simulation.directing import IMPATIENT, PATIENT, directed, elect, leader_of, separate
 from tests.simulation.mutants import answers_on_any_link
+from tests.simulator.history import Operation, Outcome
+from tests.simulator.linearizability import check_history
+from tests.simulator.member import SimulatedMember
+from tests.simulator.network import Network
+from tests.simulator.simulation import Simulation
 
 APPEND, GET = [[b"APPEND", b"a1", b"<x>"]], [[b"GET", b"a1"]]
 

@@ -19,8 +19,8 @@ from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
-from raftkv.testing.simulator.history import Operation
 from tests.simulation.directing import directed, elect
+from tests.simulator.history import Operation
 
 pytestmark = pytest.mark.slow
 

@@ -21,8 +21,8 @@ from raftkv.sharding.entries import BeginMove, Change, CopyShared, InFirstGroup,
 from raftkv.sharding.moves import mover as moves
 from raftkv.sharding.moves.entries import Arrive
 from raftkv.sharding.state import keyspace_of, shard_state
-from raftkv.testing.simulator.scenario import TINY_MOVES
-from raftkv.testing.simulator.simulation import Simulation
+from tests.simulator.scenario import TINY_MOVES
+from tests.simulator.simulation import Simulation
 from tests.support.simulated_groups import (
     ask,
     begin_move,

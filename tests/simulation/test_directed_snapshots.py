@@ -13,12 +13,12 @@ from raftkv.group.proposer import Proposer
 from raftkv.group.replica import Replica
 from raftkv.group.settings import SnapshotSettings
 from raftkv.raft.messages import Entry
-from raftkv.testing.simulator.history import Outcome
-from raftkv.testing.simulator.linearizability import check_history
-from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of, separate
 from tests.simulation.mutants import cuts_what_a_snapshot_in_progress_needs, takes_skipped_writes_for_lost
+from tests.simulator.history import Outcome
+from tests.simulator.linearizability import check_history
+from tests.simulator.member import SimulatedMember
+from tests.simulator.simulation import Simulation
 from tests.support.current import current
 
 APPEND, OTHER = [[b"APPEND", b"a1", b"<x>"]], [[b"APPEND", b"a2", b"<y>"]]

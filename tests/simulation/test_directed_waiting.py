@@ -12,8 +12,8 @@ from raftkv.group.settings import SnapshotSettings
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry
 from raftkv.raft.settings import RaftSettings
-from raftkv.testing.simulator.member import SimulatedMember
 from tests.simulation.directing import IMPATIENT, WITHOUT_MEMORY, directed, leader_of, separate
+from tests.simulator.member import SimulatedMember
 
 
 class Waiting:

@@ -17,13 +17,13 @@ from raftkv.group.settings import GroupSettings
 from raftkv.raft.messages import Append
 from raftkv.redis.engine import database
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.history import Operation, Outcome
-from raftkv.testing.simulator.scenario import Scenario, draw_scenario
-from raftkv.testing.simulator.simulation import Simulation
 from raftkv.wire.peer import Forward
 from tests.simulation import mutants
 from tests.simulation.directing import PATIENT, elect
 from tests.simulation.test_directed import ask, wait
+from tests.simulator.history import Operation, Outcome
+from tests.simulator.scenario import Scenario, draw_scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 

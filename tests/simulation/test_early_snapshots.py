@@ -3,15 +3,15 @@
 import pytest
 
 from raftkv.group.snapshots.manager import Snapshots
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import (
+from tests.simulation.mutants import cuts_before_the_snapshot_is_durable, verifying, with_snapshots
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import (
     AUTO_SEEDS_FROM,
     EARLY_SNAPSHOT_SEEDS,
     WORKLOAD_SEEDS,
     with_early_snapshots,
 )
-from raftkv.testing.simulator.simulation import Simulation, run
-from tests.simulation.mutants import cuts_before_the_snapshot_is_durable, verifying, with_snapshots
+from tests.simulator.simulation import Simulation, run
 
 pytestmark = pytest.mark.long
 

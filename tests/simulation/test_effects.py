@@ -11,9 +11,9 @@ from raftkv.commands.replies import Reply
 from raftkv.group.parts.effects import Due, Effects
 from raftkv.machine.interface import Context, Effect
 from raftkv.redis.machine import RedisMachine
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import draw_scenario
-from raftkv.testing.simulator.simulation import Simulation
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import draw_scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -8,9 +8,9 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT, directed, elect, restart
 from tests.simulation.mutants import commits_an_old_term_by_counting
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.test_workload_mutants import with_only
+from tests.simulator.simulation import Simulation
 
 HELD_SEEDS = range(0, 24, 2)
 

@@ -21,14 +21,15 @@ from raftkv.raft import follower_commit, reads, replication, stopping
 from raftkv.raft.state import RaftState
 from raftkv.runtime.driver import Driver
 from raftkv.sharding.wait_timeouts import WaitTimeouts
-from raftkv.testing.failure import RuleBroken, SimulationFailed
-from raftkv.testing.simulator.scenario import FOLLOWER_COMMIT_SEEDS
-from raftkv.testing.simulator.simulation import run
+from raftkv.testing.failure import RuleBroken
 from tests.frontend import test_follower_commit as commands
 from tests.raft import test_follower_commit as core
 from tests.simulation import test_follower_commit as directed
 from tests.simulation import test_round_trips as trips
 from tests.simulation.text_mutants import put_back
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import FOLLOWER_COMMIT_SEEDS
+from tests.simulator.simulation import run
 
 DUE, COMMITTABLE, MAY_ANNOUNCE = follower_commit.is_due, follower_commit.committable, Announcer._may_announce.fget
 BOTH_DISKS = directed.test_a_write_waits_for_the_disks_of_both

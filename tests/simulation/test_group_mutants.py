@@ -24,12 +24,12 @@ from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scatter import Step, step_of
 from raftkv.sharding.sharing import Sharing
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import TINY_MOVES, Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as directed
 from tests.simulation.directing import IMPATIENT
 from tests.simulation.text_mutants import put_back
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import TINY_MOVES, Scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 

@@ -10,9 +10,9 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.group.settings import GroupSettings
 from raftkv.raft.settings import RaftSettings
-from raftkv.testing.simulator.member import Observer
-from raftkv.testing.simulator.scenario import AUTO_SEEDS_FROM, Scenario, draw_scenario
-from raftkv.testing.simulator.simulation import Simulation, run
+from tests.simulator.member import Observer
+from tests.simulator.scenario import AUTO_SEEDS_FROM, Scenario, draw_scenario
+from tests.simulator.simulation import Simulation, run
 
 DEEP = pytest.mark.deep
 WINDOW_MS = 2000

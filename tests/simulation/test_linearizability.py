@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.history import Operation, Outcome, parse_reply
-from raftkv.testing.simulator.key_model import INITIAL, step
-from raftkv.testing.simulator.linearizability import NEVER_US, KeyOperation, check_history, is_linearizable
+from tests.simulator.history import Operation, Outcome, parse_reply
+from tests.simulator.key_model import INITIAL, step
+from tests.simulator.linearizability import NEVER_US, KeyOperation, check_history, is_linearizable
 
 Told = tuple[int, int | None, bytes, object]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftkv.raft.state import RaftState
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.slow
 

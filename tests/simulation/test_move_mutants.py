@@ -20,12 +20,12 @@ from raftkv.sharding.moves.sent_scripts import SentScripts
 from raftkv.sharding.moves.sent_sessions import SentSessions
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.placement import Placement
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation import test_directed_groups as groups
 from tests.simulation import test_directed_moves as moves
 from tests.simulation.test_group_mutants import with_moves
 from tests.simulation.text_mutants import put_back, wrong_code
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.simulation import Simulation
 
 ALL_TYPES = moves.test_keys_of_all_types_keep_their_values_and_times
 CHANGES = moves.test_keys_change_at_each_step

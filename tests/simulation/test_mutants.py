@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import draw_scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import MUTANTS, Kind, Mutant, by_lease, losing_data_far_apart
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import draw_scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = [pytest.mark.long, pytest.mark.deep]
 

@@ -10,12 +10,12 @@ from raftkv.raft.messages import VoteReply
 from raftkv.raft.state import FORGOTTEN
 from raftkv.storage.interface import Write
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.history import Operation, Outcome
-from raftkv.testing.simulator.invariants.durable_promises import DurablePromises
-from raftkv.testing.simulator.linearizability import check_history
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT, directed, elect
+from tests.simulator.history import Operation, Outcome
+from tests.simulator.invariants.durable_promises import DurablePromises
+from tests.simulator.linearizability import check_history
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from raftkv.commands.command import Kind
 from raftkv.group.settings import SnapshotSettings
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.slow
 

@@ -10,12 +10,12 @@ from raftkv.group.system.formats import FORMAT_0_16
 from raftkv.raft import directories, election, reads, replication
 from raftkv.raft.node import Node
 from raftkv.raft.state import RaftState
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.scenario import REPLACEMENT_SEEDS, Scenario
-from raftkv.testing.simulator.simulation import Simulation, run
 from tests.raft import test_directories as core
 from tests.simulation.text_mutants import put_back
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.member import SimulatedMember
+from tests.simulator.scenario import REPLACEMENT_SEEDS, Scenario
+from tests.simulator.simulation import Simulation, run
 
 SEEDS = [seed for seed in REPLACEMENT_SEEDS[:16] if seed % 2 == 0]
 """The even seeds have one group."""

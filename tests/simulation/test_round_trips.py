@@ -11,12 +11,12 @@ from raftkv.group.settings import GroupSettings
 from raftkv.group.speculation import SpeculativeReads
 from raftkv.machine.envelope import Envelope
 from raftkv.machine.internal_commands import watch_command
-from raftkv.testing.simulator.clients import transaction
-from raftkv.testing.simulator.scenario import Scenario
 from raftkv.wire.peer import Forward
 from tests.simulation import mutants
 from tests.simulation.directing import PATIENT, Directed
 from tests.simulation.text_mutants import put_back
+from tests.simulator.clients import transaction
+from tests.simulator.scenario import Scenario
 
 pytestmark = pytest.mark.slow
 

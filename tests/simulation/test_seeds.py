@@ -9,10 +9,10 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import DEFERRED, Context
 from raftkv.redis.machine import RedisMachine
-from raftkv.testing.simulator.clients import Clients
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import with_failovers, with_full_disks
 from tests.simulation.runs import first_run
+from tests.simulator.clients import Clients
+from tests.simulator.simulation import Simulation
 
 pytestmark = pytest.mark.long
 

@@ -8,11 +8,11 @@ from raftkv.raft import election
 from raftkv.raft.messages import EntryKind
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import RaftState
-from raftkv.testing.simulator.clock import HOUR_MS
-from raftkv.testing.simulator.scenario import BACKLOG_SEEDS
 from tests.simulation.directing import directed, elect, separate
 from tests.simulation.runs import first_run
 from tests.simulation.text_mutants import put_back
+from tests.simulator.clock import HOUR_MS
+from tests.simulator.scenario import BACKLOG_SEEDS
 
 pytestmark = pytest.mark.long
 

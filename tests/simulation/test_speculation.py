@@ -1,4 +1,4 @@
-"""Scripts and WATCHes without a log entry are linearizable (raftkv/testing/simulator/speculating_clients.py)."""
+"""Scripts and WATCHes without a log entry are linearizable (tests/simulator/speculating_clients.py)."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from raftkv.group.speculation import SpeculativeReads, _HeldReplies
 from raftkv.redis.provisional_watches import KeyspaceWatches
 from raftkv.redis.scripting.runner import Runner
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import by_lease, with_stale_leaders, with_transactions
 from tests.simulation.test_group_mutants import with_failovers
 from tests.simulation.text_mutants import put_back
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.simulation import Simulation
 
 SCENARIOS = [with_stale_leaders, by_lease, with_transactions, with_failovers]
 

@@ -10,9 +10,9 @@ from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.health import problems
 from raftkv.raft.settings import RaftSettings
 from raftkv.testing.failure import RuleBroken
-from raftkv.testing.simulator.history import Outcome
 from tests.simulation.directing import directed, elect
 from tests.simulation.text_mutants import put_back
+from tests.simulator.history import Outcome
 
 pytestmark = pytest.mark.long
 

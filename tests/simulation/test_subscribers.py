@@ -8,11 +8,11 @@ from raftkv.frontend.parts.pubsub.publishing import Publishing
 from raftkv.frontend.parts.pubsub.send_queue import SendQueue
 from raftkv.group.forwarding.router import Router
 from raftkv.group.proposer import Proposer
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import SUBSCRIBER_SEEDS
-from raftkv.testing.simulator.seeds import run_seed
-from raftkv.testing.simulator.simulation import run
 from tests.simulation.text_mutants import put_back, wrong_code
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import SUBSCRIBER_SEEDS
+from tests.simulator.seeds import run_seed
+from tests.simulator.simulation import run
 
 GAP = {"no missed message"}
 DISORDER = {"no missed message", "message order"}

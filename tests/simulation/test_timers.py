@@ -7,9 +7,10 @@ import raftkv
 from raftkv.group.system.outbox import Outbox
 from raftkv.machine.declared.state import Map, UndoLog
 from raftkv.machine.declared.timers import DeadlineMap, Timer
-from raftkv.testing.failure import RuleBroken, SimulationFailed
-from raftkv.testing.simulator.scenario import draw_scenario
-from raftkv.testing.simulator.simulation import Simulation
+from raftkv.testing.failure import RuleBroken
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import draw_scenario
+from tests.simulator.simulation import Simulation
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

@@ -1,12 +1,12 @@
 """Transactions with watched keys, while members crash and leaders change. The rules are in
-raftkv/testing/simulator/transaction_clients.py. mutants.py has bugs that prove the rules."""
+tests/simulator/transaction_clients.py. mutants.py has bugs that prove the rules."""
 
 from __future__ import annotations
 
 import pytest
 
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import with_transactions
+from tests.simulator.simulation import Simulation
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""Clients that wait for jobs, while links break and leaders change. raftkv/testing/simulator/waiting_clients.py has the
+"""Clients that wait for jobs, while links break and leaders change. tests/simulator/waiting_clients.py has the
 rules, and mutants.py has the bugs that prove them."""
 
 from __future__ import annotations
@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.sharding.wait_timeouts import WaitTimeouts
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.mutants import with_waiting_clients
 from tests.simulation.text_mutants import put_back
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.simulation import Simulation
 
 
 @pytest.mark.slow

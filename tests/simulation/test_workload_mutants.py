@@ -33,10 +33,10 @@ from raftkv.sharding.transactions.branches import Branches
 from raftkv.sharding.transactions.locking import Locking
 from raftkv.sharding.transactions.splitting import SplitRequest
 from raftkv.sharding.wait_timeouts import WaitTimeouts
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.text_mutants import put_back, wrong_code
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 
 class Bug(NamedTuple):

@@ -9,14 +9,14 @@ import sys
 import pytest
 
 from raftkv.redis.engine.values import is_same
-from raftkv.testing.failure import SimulationFailed
-from raftkv.testing.simulator.member import SimulatedMember
-from raftkv.testing.simulator.scenario import UNDO_SEEDS, WORKLOAD_SEEDS, draw_scenario
-from raftkv.testing.simulator.simulation import run
-from raftkv.testing.simulator.workloads import WORKLOADS
 from tests.simulation.runs import first_run
 from tests.simulation.test_determinism import PROGRAM
 from tests.simulation.text_mutants import put_back
+from tests.simulator.failure import SimulationFailed
+from tests.simulator.member import SimulatedMember
+from tests.simulator.scenario import UNDO_SEEDS, WORKLOAD_SEEDS, draw_scenario
+from tests.simulator.simulation import run
+from tests.simulator.workloads import WORKLOADS
 from tests.support.limits import use_tables_above
 
 IN_CI = WORKLOAD_SEEDS[:9]

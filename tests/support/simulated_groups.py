@@ -12,10 +12,10 @@ from raftkv.group.events import ClientServed, WaitEnded
 from raftkv.group.settings import GroupSettings, MoveLimits
 from raftkv.group.system.sessions import SessionLimits
 from raftkv.sharding.entries import BeginMove, groups_command
-from raftkv.testing.simulator.history import Operation
-from raftkv.testing.simulator.scenario import Scenario
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT, elect
+from tests.simulator.history import Operation
+from tests.simulator.scenario import Scenario
+from tests.simulator.simulation import Simulation
 
 
 def grouped(

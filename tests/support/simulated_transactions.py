@@ -9,9 +9,9 @@ from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.machine.internal_commands import exec_command, watch_command
 from raftkv.sharding.state import shard_state
-from raftkv.testing.simulator.history import Operation
-from raftkv.testing.simulator.simulation import Simulation
 from tests.simulation.directing import PATIENT
+from tests.simulator.history import Operation
+from tests.simulator.simulation import Simulation
 from tests.support.simulated_groups import (
     ask,
     grouped,

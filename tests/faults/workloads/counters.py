@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from itertools import count
 
 from raftkv.commands.command import Kind
-from raftkv.testing.simulator.history import Operation, Outcome
-from raftkv.testing.simulator.linearizability import check_history
 from tests.faults.connection import Failure
 from tests.faults.workloads.base import PAUSE_S, Workload
+from tests.simulator.history import Operation, Outcome
+from tests.simulator.linearizability import check_history
 
 KEYS = [b"%b:%d" % (kind, number) for kind in (b"text", b"counter") for number in range(32)]
 
