@@ -17,8 +17,8 @@ from docs.markdown import escaped, fenced
 from raftkv.cli.commands import app
 from raftkv.commands.documentation import usage
 from raftkv.frontend.command_table import LOCAL_COMMANDS
-from raftkv.group.system import commands as system_commands
 from raftkv.redis.registry import SPECS
+from raftkv.replica.system import commands as system_commands
 from raftkv.settings import SETTINGS, Setting, Settings
 
 DIRECTORY = Path(__file__).parent / "reference"

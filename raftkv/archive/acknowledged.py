@@ -1,7 +1,7 @@
 """Waits until a member has every acknowledged write of its shard.
 
-The member decides that itself (`ReadBarrier` in `group/read_index.py`). Its status cannot tell: a leader may have been
-deposed, and its `commit` may include entries that are never committed.
+The member decides that itself (`ReadBarrier` in `replica/read_index.py`). Its status cannot tell: a leader may have
+been deposed, and its `commit` may include entries that are never committed.
 """
 
 from __future__ import annotations

@@ -6,13 +6,13 @@ from collections import Counter
 from functools import partial
 from typing import Final
 
-from raftkv.group.state import LoggedEntry, ReplicatedState
 from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.determinism.load_check import refusals_at_load
 from raftkv.machine.determinism.mistakes import Mistake
 from raftkv.machine.determinism.trial import Trials, WriteMethod
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.transactions import commands_inside
+from raftkv.replica.state import LoggedEntry, ReplicatedState
 
 TRIALS_MAX: Final = 100
 """For each command."""

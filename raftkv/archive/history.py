@@ -17,11 +17,11 @@ import msgspec
 from raftkv.archive.replay import Replay
 from raftkv.archive.search import Sent, moves_keys, writes_in
 from raftkv.archive.transactions import changes_in
-from raftkv.group.moments import US_PER_MS
-from raftkv.group.state import LoggedEntry
 from raftkv.machine.interface import Context, StateMachine, changes_of
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.moments import US_PER_MS
+from raftkv.replica.state import LoggedEntry
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.entries import AnyDecision, Commit, DecideRound, Prepared, StoreEffects
 from raftkv.wording import counted

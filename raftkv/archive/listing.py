@@ -16,8 +16,8 @@ from raftkv.archive.moments import described, entry_name, shown_date
 from raftkv.archive.reader import ArchiveReader, files_to
 from raftkv.archive.replay import NEVER, Gap, Moment, Replay, entries_to
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.group.state import LoggedEntry
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.state import LoggedEntry
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable
 from raftkv.storage.archive import Archive

@@ -21,9 +21,9 @@ from raftkv.archive.search import Sent
 from raftkv.archive.transactions import ABORT_LATER_MS_MAX, committed_between
 from raftkv.commands.shares import FULL_SHARE, Share
 from raftkv.errors import InvalidRequest
-from raftkv.group.moments import US_PER_MS
 from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG
 from raftkv.redis.engine.locks import KeySet
+from raftkv.replica.moments import US_PER_MS
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable

@@ -26,8 +26,6 @@ from raftkv.commands.shares import EMPTY_SHARE, Share
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.datadir.backup import TAKE_ANOTHER
 from raftkv.errors import InvalidRequest
-from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
-from raftkv.group.system.state import SystemState
 from raftkv.redis.engine.catalog import CATALOG_KEY
 from raftkv.redis.engine.values import later
 from raftkv.redis.engine.versions import ROUNDS_SINCE
@@ -44,6 +42,8 @@ from raftkv.redis.snapshot import (
     records_in,
 )
 from raftkv.redis.types.registry import Registry
+from raftkv.replica.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
+from raftkv.replica.system.state import SystemState
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import groups_in, shard_state, transactions_in

@@ -16,8 +16,8 @@ from raftkv.archive.lost_keys import LostGroup, LostKeys
 from raftkv.archive.merging import GroupSnapshot, merge_found
 from raftkv.archive.moments import shown_date
 from raftkv.commands.shares import Share
-from raftkv.group.snapshots.slices import MACHINE, Slices
 from raftkv.redis.snapshot import ShortStrings, ValuePieces, records_in
+from raftkv.replica.snapshots.slices import MACHINE, Slices
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable, superseding
 from raftkv.storage.interface import SnapshotMeta

@@ -15,8 +15,8 @@ from raftkv.archive.reporter import Reporter
 from raftkv.archive.search import Sent, first_part, what_is_at
 from raftkv.archive.transactions import has_changes_after, oldest_executed_at
 from raftkv.errors import InvalidRequest, ReplayDiffers, StorageCorrupt
-from raftkv.group.rewind import EntriesAfter
 from raftkv.machine.interface import StateMachine
+from raftkv.replica.rewind import EntriesAfter
 from raftkv.storage.archive import Archive, archives_in, unreadable
 from raftkv.storage.fetcher import Fetcher
 

@@ -13,9 +13,9 @@ from raftkv.archive.replay import NEVER, Moment, entries_to
 from raftkv.datadir import origin
 from raftkv.datadir.skipped_entries import SkippedEntries
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.group.state import LoggedEntry, commands_of
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry
+from raftkv.replica.state import LoggedEntry, commands_of
 from raftkv.storage.archive import archives_in
 from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.directory import IDENTITY

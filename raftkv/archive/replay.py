@@ -16,13 +16,6 @@ import msgspec
 from raftkv.archive.merging import GroupSnapshot, snapshot_at
 from raftkv.datadir.backup import TAKE_ANOTHER, OnBytes
 from raftkv.errors import StorageCorrupt, WrongMachine
-from raftkv.group.log_time import LogTime
-from raftkv.group.machine_start import record_of_snapshot, records_of, start_machine
-from raftkv.group.moments import US_PER_MS
-from raftkv.group.rewind import EntriesAfter, Rewinder, Snapshot
-from raftkv.group.snapshots.slices import Slices, all_slices
-from raftkv.group.state import LoggedEntry, ReplicatedState, commands_of
-from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.interface import Context, StateMachine
 from raftkv.machine.meter import Meter
 from raftkv.machine.return_values import snapshot_slices
@@ -30,6 +23,13 @@ from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.registry import Registry
+from raftkv.replica.log_time import LogTime
+from raftkv.replica.machine_start import record_of_snapshot, records_of, start_machine
+from raftkv.replica.moments import US_PER_MS
+from raftkv.replica.rewind import EntriesAfter, Rewinder, Snapshot
+from raftkv.replica.snapshots.slices import Slices, all_slices
+from raftkv.replica.state import LoggedEntry, ReplicatedState, commands_of
+from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.table import GroupTable
@@ -71,7 +71,8 @@ class Moment(msgspec.Struct, frozen=True):
     date_ms: the replay ends before the first entry with a later date.
     commands: how many commands of the entry `index` are executed.
     group: whose entry `index` is, if a user has said so.
-    within_us: the last microsecond of `date_ms` that counts. Entries of several groups have such (`group/moments.py`).
+    within_us: the last microsecond of `date_ms` that counts. Entries of several groups have such
+        (`replica/moments.py`).
     """
 
     index: int = NEVER

@@ -13,12 +13,12 @@ from raftkv.commands.command import Kind
 from raftkv.commands.glob import glob_matcher
 from raftkv.commands.replies import printable
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.group.moments import US_PER_MS
-from raftkv.group.state import LoggedEntry
 from raftkv.machine.envelope import inside_once
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import ADD_LIBRARIES
 from raftkv.machine.transactions import commands_inside
+from raftkv.replica.moments import US_PER_MS
+from raftkv.replica.state import LoggedEntry
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Give, Take
 from raftkv.sharding.transactions.entries import ExecutedBranch

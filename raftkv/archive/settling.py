@@ -10,12 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from itertools import count
 
-from raftkv.group.snapshots.slices import MACHINE, Slices, all_slices, restore
-from raftkv.group.system.machine import SystemMachine
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.snapshot import SnapshotHead, records_in
 from raftkv.redis.types.registry import Registry
+from raftkv.replica.snapshots.slices import MACHINE, Slices, all_slices, restore
+from raftkv.replica.system.machine import SystemMachine
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions import apply as transaction_changes

@@ -18,11 +18,11 @@ import msgspec
 from raftkv.archive.replay import NEVER, entries_in
 from raftkv.archive.search import Matcher, Sent, writes_of
 from raftkv.errors import StorageCorrupt
-from raftkv.group.moments import US_PER_MS
-from raftkv.group.state import LoggedEntry
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.moments import US_PER_MS
+from raftkv.replica.state import LoggedEntry
 from raftkv.sharding.entries import decode_change
 from raftkv.sharding.transactions.entries import (
     Abort,

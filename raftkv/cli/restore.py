@@ -24,7 +24,7 @@ from raftkv.config import with_home
 from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, restore_state
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.group.machine_start import check_schema
+from raftkv.replica.machine_start import check_schema
 from raftkv.settings import NAME_PATTERN, Settings, split_address
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta

@@ -24,7 +24,7 @@ class Kind(enum.IntEnum):
     READ = 1  # linearizable, without an entry in the log
     DIRTY = 2  # answered at once by the member that was asked, from a state that may be old
     LOCAL = 3  # executed by the connection itself: PING, CLIENT, INFO ...
-    ADMIN = 4  # changes of the cluster's members, for the leader (`group/parts/members.py`)
+    ADMIN = 4  # changes of the cluster's members, for the leader (`replica/parts/members.py`)
 
 
 KINDS = tuple(Kind)
@@ -106,7 +106,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """The command also counts as quick if its only argument is one of these."""
 
     is_system: bool = False
-    """Whether raftkv's own replicated state executes this command, and not the machine (`group/system/machine.py`)."""
+    """Whether raftkv's own replicated state executes this command, and not the machine
+    (`replica/system/machine.py`)."""
 
     wait_ms: Callable[[list[bytes]], int | None] | None = None
     """For a blocking command, parses the timeout in milliseconds from argv. 0 blocks indefinitely, and None does not

@@ -1,4 +1,4 @@
-"""The IDs of effects, as arguments of RAFT.OUTBOX. `group/system/outbox.py` makes them."""
+"""The IDs of effects, as arguments of RAFT.OUTBOX. `replica/system/outbox.py` makes them."""
 
 from __future__ import annotations
 

@@ -37,9 +37,9 @@ from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.blocking.clients import WaitingClient
 from raftkv.frontend.parts.staleness import max_lag_ms
-from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import Waker
+from raftkv.replica.request import INTERNAL, Request
 from raftkv.wire.arguments import NOTHING_YET
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode

@@ -13,8 +13,8 @@ from raftkv.commands.replies import Reply
 from raftkv.frontend.dispatcher import ReplySlots
 from raftkv.frontend.first_try import FirstTry
 from raftkv.frontend.frontend import ClientState
-from raftkv.group.request import Responder
 from raftkv.net.event_loop import End, EventLoop, Message, joined, send_each
+from raftkv.replica.request import Responder
 from raftkv.wire.resp_encode import NULLS, encode_separately, encode_shares
 
 T = TypeVar("T")

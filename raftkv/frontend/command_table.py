@@ -15,7 +15,7 @@ from raftkv.commands.command import Command, command_table
 from raftkv.commands.specs import specs_in
 from raftkv.frontend import handlers, procedures
 from raftkv.frontend.handlers import setup
-from raftkv.group.replica import Replica
+from raftkv.replica.replica import Replica
 
 SPECS: Final[tuple[Command, ...]] = specs_in(handlers)
 

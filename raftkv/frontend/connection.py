@@ -40,12 +40,12 @@ from raftkv.frontend.ping_replies import PingSlots, count_pings
 from raftkv.frontend.pings import split_pings
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import outcome_unknown
-from raftkv.group.abandoned import SheddableClient
-from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.event_loop import DATA
 from raftkv.net.tls import HANDSHAKE_BYTE, TlsSocket
 from raftkv.portable.polling import BROKEN, ENDING, ROOM, has_ended
+from raftkv.replica.abandoned import SheddableClient
+from raftkv.replica.request import Request
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 

@@ -25,8 +25,8 @@ from raftkv.frontend.frontend import ClientState, Frontend
 from raftkv.frontend.no_reply import ForMachine
 from raftkv.frontend.parts.pubsub.publishing import CHANNEL_KINDS
 from raftkv.frontend.preparation import may_publish
-from raftkv.group.abandoned import SheddableClient
 from raftkv.redis.engine.notifier import concerns_commands
+from raftkv.replica.abandoned import SheddableClient
 from raftkv.wire.resp_interleave import extended
 from raftkv.wire.resp_values import error_in, is_array
 

@@ -74,9 +74,9 @@ from raftkv.frontend.transaction import (
     up_to_exec,
     whole_transaction,
 )
-from raftkv.group.request import BYTES_PER_COST
 from raftkv.machine.envelope import decode_envelope, inside_once, is_once, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.replica.request import BYTES_PER_COST
 from raftkv.settings import HttpSettings, join_address
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_parse import TooLarge

@@ -44,10 +44,10 @@ from raftkv.frontend.preparation import is_allowed, may_publish, prepare
 from raftkv.frontend.table import lowest_kind
 from raftkv.frontend.transaction import exec_request, has_failed_watch, whole_transaction
 from raftkv.frontend.transaction_batch import TransactionBatch
-from raftkv.group.request import Request
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.internal_commands import watch_command
 from raftkv.net.event_loop import receive_each
+from raftkv.replica.request import Request
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_parse import whole_commands
 

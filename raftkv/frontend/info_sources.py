@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import cached_property
 
 from raftkv.frontend.frontend import Frontend
-from raftkv.group.status import GroupStatus
+from raftkv.replica.status import GroupStatus
 
 
 class InfoSources:

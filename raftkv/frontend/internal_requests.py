@@ -15,8 +15,8 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.access import moved
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NoReply
-from raftkv.group.request import Request
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.replica.request import Request
 from raftkv.wire.resp_encode import encode
 
 

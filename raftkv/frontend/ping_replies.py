@@ -10,7 +10,7 @@ from raftkv.frontend.client_batch import ClientBatch, SharedBatch
 from raftkv.frontend.dispatcher import ReplySlots
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.pings import PING_NAMES, Pings, merge_replies, split_pings
-from raftkv.group.request import Responder
+from raftkv.replica.request import Responder
 from raftkv.wire.resp_encode import encode
 
 

@@ -20,10 +20,10 @@ from raftkv.frontend.frontend import ClientState, Transaction
 from raftkv.frontend.huge_replies import kept_bytes, pieces_of
 from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.procedures import Await, ProcedureCaller, ProcedureRun, answer_with, is_procedure, resume
-from raftkv.group.read_index import read_index_request
 from raftkv.machine.internal_commands import QUERY_VIEW, READ_CATALOG, exec_command
 from raftkv.redis.extensions.procedure_host import PAUSE, Submit
 from raftkv.redis.extensions.views.interface import Steps
+from raftkv.replica.read_index import read_index_request
 from raftkv.wire.peer import PeerCall
 from raftkv.wire.resp_values import error_in
 

@@ -20,8 +20,8 @@ from raftkv.frontend.client_batch import ClientBatch, FastPathClient, SharedBatc
 from raftkv.frontend.dispatcher import AWAITED, ReplySlots
 from raftkv.frontend.no_reply import ForMachine
 from raftkv.frontend.transaction import QUEUED
-from raftkv.group.request import Request, Responder, between
 from raftkv.machine.provisional_watches import LocalWatch
+from raftkv.replica.request import Request, Responder, between
 from raftkv.wire.resp_encode import encode_together
 from raftkv.wire.resp_values import error_in, is_null
 

@@ -1,6 +1,6 @@
 """The optional interface for eviction (`maxmemory-policy`).
 
-The leader decides how many bytes to free (`group/parts/eviction.py`), and its machine chooses the data. The choice is
+The leader decides how many bytes to free (`replica/parts/eviction.py`), and its machine chooses the data. The choice is
 replicated as a command, so all members evict the same data although their access statistics differ.
 """
 

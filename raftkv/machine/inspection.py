@@ -25,7 +25,7 @@ class NeedsEntry(Exception):
 
 
 class Speculation:
-    """Finds writes that change nothing (`group/speculation.py`)."""
+    """Finds writes that change nothing (`replica/speculation.py`)."""
 
     def is_candidate(self, commands: list[list[bytes]]) -> bool:
         """Whether to try the commands of a write request as reads. Hot."""

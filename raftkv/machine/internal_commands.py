@@ -183,7 +183,7 @@ USERS: Final = b"RAFT.USERS"
 
 
 def users_command(index: int, texts: Mapping[bytes, bytes], *, replaces_all: bool = False) -> list[bytes]:
-    """Make the internal command that changes users (`group/system/users.py`). Its reply is the entry's index.
+    """Make the internal command that changes users (`replica/system/users.py`). Its reply is the entry's index.
 
     index: the entry that has changed the users last, as far as the sender knows.
     texts: name -> rules. Empty: the user is deleted.

@@ -2,7 +2,7 @@
 
 A member has two tables. The *live* one follows the subscriptions at all members (`frontend/parts/pubsub/`), and answers
 plain commands and reads. The *replicated* one answers the commands of log entries, because a script may store what
-PUBLISH replies. The leader updates it in front of these commands (`group/subscriber_updates.py`).
+PUBLISH replies. The leader updates it in front of these commands (`replica/subscriber_updates.py`).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """How a machine has a command undone that one of raftkv's limits has stopped after a write.
 
 The machine raises `UndoNeeded`. Whoever applies the log then restores the state from before the entry, and executes the
-entry again with `Context.undone` (`group/rewind.py`). This time, the machine refuses that command before it begins, and
-defers the commands after it. So an entry needs one undo at most.
+entry again with `Context.undone` (`replica/rewind.py`). This time, the machine refuses that command before it begins,
+and defers the commands after it. So an entry needs one undo at most.
 
 A machine without snapshots, or one that wraps the Redis machine and hides its `Undoing`, cannot be rewound. Its
 commands keep their writes (`Context.can_undo`).

@@ -12,5 +12,5 @@ Begin with `node.py`. It hands each input to functions that work on `state.py`:
     directories.py      which data directory holds each member
 
 `messages.py` has the messages and entries. This package does not know what an entry means, nor how a snapshot travels:
-`group/` does.
+`replica/` does.
 """

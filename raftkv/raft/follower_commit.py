@@ -8,7 +8,7 @@ The follower knows what its own disk has. The leader *announces* what the leader
        │ commits, applies, replies        │
        │ ── acknowledgement ────────────> │ commits
 
-The layer above chooses the entries that are worth it (`group/announcer.py`).
+The layer above chooses the entries that are worth it (`replica/announcer.py`).
 
 **The entry is committed.** It is of the present term, and a quorum had it on disk before any of them took a later term.
 So every later leader has it (paper, 5.4.2). The leader would commit it on the acknowledgement, and an announcement

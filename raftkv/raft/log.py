@@ -5,7 +5,7 @@
     0 <= snapshot <= applied <= commit <= last          synced <= last
 
 ``snapshot``  Everything up to here is in a snapshot, and no longer in the log (compaction; paper, section 7).
-``applied``   The state machine has executed everything up to here. `group/state.py` keeps this position.
+``applied``   The state machine has executed everything up to here. `replica/state.py` keeps this position.
 ``commit``    A quorum has everything up to here on disk. It can never change again.
 ``synced``    This member's own disk has everything up to here. A follower's commit index may be ahead of it for a
   moment.

@@ -1,6 +1,6 @@
 """Finds out whether reads depend on deadlines that have passed.
 
-A key ends when an entry tells the machine that its time has come (`group/log_time.py`). A read that might show such a
+A key ends when an entry tells the machine that its time has come (`replica/log_time.py`). A read that might show such a
 key has to wait for this entry. Most reads name their keys, and these have no deadline or a later one. Such reads need
 not wait, however many other keys expire meanwhile.
 """

@@ -1,4 +1,4 @@
-"""Executes scripts and WATCHes as reads, for `group/speculation.py`. This never changes the state.
+"""Executes scripts and WATCHes as reads, for `replica/speculation.py`. This never changes the state.
 
 A script runs until its first write or message, which raises `NeedsEntry`. Such a script is then tried less and less
 often. Only the leader keeps these counts, and no reply depends on them.

@@ -1,4 +1,4 @@
-"""Writes the archive (`storage/archive.py`) while the leader has chosen this member (`group/parts/backups.py`).
+"""Writes the archive (`storage/archive.py`) while the leader has chosen this member (`replica/parts/backups.py`).
 
 A member that takes over reads the names of the files, and goes on behind the last entry. If its log does not reach
 back that far, or there is no backup, it begins with a backup.
@@ -21,10 +21,10 @@ from typing import Final, Protocol, TypeVar
 import trio
 
 from raftkv.errors import ConfigError, InvalidRequest, NotDone, RaftkvError
-from raftkv.group.state import date_of
-from raftkv.group.system.state import history_in
 from raftkv.health.agreement import ENCRYPT_TO
 from raftkv.raft.messages import Entry
+from raftkv.replica.state import date_of
+from raftkv.replica.system.state import history_in
 from raftkv.runtime import clock
 from raftkv.runtime.disk_watch import DiskWatch
 from raftkv.runtime.member import Member

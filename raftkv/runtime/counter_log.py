@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftkv.group.replica import Replica
+from raftkv.replica.replica import Replica
 
 LOOK_MS: Final = 1000
 """A client can flush all the time, and must not fill the log with that."""

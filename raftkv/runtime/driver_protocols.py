@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from raftkv.group.events import Event
-from raftkv.group.snapshots.file_jobs import Job
+from raftkv.replica.events import Event
+from raftkv.replica.snapshots.file_jobs import Job
 from raftkv.runtime.disk_thread import Promises
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.storage.interface import Write

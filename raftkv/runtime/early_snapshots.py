@@ -1,12 +1,12 @@
 """The extra snapshots of a member with user code: one when it stops, and one when writes to a small state pause.
-Their `obstacle` also postpones the early snapshots that every member takes (`group/snapshots/log_length.py`).
+Their `obstacle` also postpones the early snapshots that every member takes (`replica/snapshots/log_length.py`).
 
 A restart executes the entries after the newest snapshot again, with whatever the code is by then. If there are none,
 an edit cannot change the past.
 
 No member may execute with the new code what another has executed with the old. So a stopping member proposes nothing,
 and applies every entry in its log that gets committed (`raft/stopping.py`). At its next start, it gets the later ones
-as a snapshot (`group/changes/recorder.py`).
+as a snapshot (`replica/changes/recorder.py`).
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from typing import Final
 
 import trio
 
-from raftkv.group.replica import Replica
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.user_code import class_of, is_custom
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave
+from raftkv.replica.replica import Replica
 from raftkv.runtime.member import Member
 from raftkv.runtime.source_check import SourceCheck
 

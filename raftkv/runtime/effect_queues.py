@@ -21,8 +21,8 @@ from typing import Final
 
 import msgspec
 
-from raftkv.group.parts.effects import Due
 from raftkv.machine.declared.giving_up import FailedAttempts
+from raftkv.replica.parts.effects import Due
 
 SHARE: Final = 3
 NAME_RETRIES_PER_S: Final = 20

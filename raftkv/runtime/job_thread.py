@@ -13,8 +13,8 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from typing import Any
 
-from raftkv.group.snapshots.file_jobs import Job
 from raftkv.net.event_loop import EventLoop, Waker
+from raftkv.replica.snapshots.file_jobs import Job
 
 
 class JobThread:

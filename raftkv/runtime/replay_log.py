@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from raftkv.group.replica import Replica
+from raftkv.replica.replica import Replica
 
 INTERVAL_MS: Final = 5000
 

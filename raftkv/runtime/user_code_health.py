@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.replies import printable
-from raftkv.group.replica import Replica
 from raftkv.machine.declared.machine import timers_of
 from raftkv.machine.user_code import is_custom, user_code_of
+from raftkv.replica.replica import Replica
 from raftkv.runtime.effect_runner import EffectStats
 from raftkv.settings import EffectSettings
 

@@ -19,9 +19,9 @@ from types import FrameType
 from typing import Any, Final
 
 from raftkv.datadir.skip_entry import describe_entry
-from raftkv.group.state import ReplicatedState
 from raftkv.machine.declared.migrations import running_migration
 from raftkv.machine.user_code import is_custom
+from raftkv.replica.state import ReplicatedState
 from raftkv.runtime.member import Member
 from raftkv.runtime.read_timeout import InterruptibleReads, RunningRead
 from raftkv.runtime.transition_timeout import STALL_SHARE, interrupt_transition

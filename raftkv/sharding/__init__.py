@@ -1,6 +1,6 @@
 """Sharding: each Raft group has a log and keys of its own, and any member serves every key.
 
-`group/` knows this package only through its hooks (`group/hooks.py`). A member of another group is *foreign*. All
+`replica/` knows this package only through its hooks (`replica/hooks.py`). A member of another group is *foreign*. All
 members have links to each other, but Raft's messages stay in their group.
 
     replica.py         the replica that a member runs, and its `router`

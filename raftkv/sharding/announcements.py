@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Final
 
-from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.part import Handlers, Part, ReplicaContext
-from raftkv.group.system.levels import active_level
-from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.interface import Context, changes_of
 from raftkv.raft.state import Role
+from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
+from raftkv.replica.part import Handlers, Part, ReplicaContext
+from raftkv.replica.system.levels import active_level
+from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable
 from raftkv.wire.peer import ChangedKeys, ChangesWanted, GroupState, PeerMessage

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from raftkv.commands.numbers import parse_integer
-from raftkv.group.deferral import give_replies
-from raftkv.group.request import INTERNAL, Request
-from raftkv.group.system.commands import opens_session
 from raftkv.machine.envelope import decode_envelope, unwrap
+from raftkv.replica.deferral import give_replies
+from raftkv.replica.request import INTERNAL, Request
+from raftkv.replica.system.commands import opens_session
 from raftkv.sharding.entries import OpenSession, groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of, system_request
 from raftkv.wire.resp_values import error_in, is_unknown, value_of

@@ -6,10 +6,10 @@ The copy is a hint, and not part of the state: each query brings its own definit
 from __future__ import annotations
 
 from raftkv.commands.command import READ
-from raftkv.group.part import Part, Tick
-from raftkv.group.request import INTERNAL, NOBODY, Request
 from raftkv.machine.internal_commands import READ_CATALOG
 from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG, Catalog
+from raftkv.replica.part import Part, Tick
+from raftkv.replica.request import INTERNAL, NOBODY, Request
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scatter import Plan, Step, run_plan, step_of
 from raftkv.sharding.state import keyspace_of

@@ -20,12 +20,12 @@ import msgspec
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import may_have_run
 from raftkv.commands.replies import KeyedReplies, Reply
-from raftkv.group.events import ClientServed, WaitEnded, WaitLost
-from raftkv.group.part import Part
-from raftkv.group.parts.blocking.clients import MEMBER_BYTES_MAX, WaitEvent, WaitingClients
-from raftkv.group.request import INTERNAL, ErrorResponder, Request, refusal_to_wait, waiting_bytes
 from raftkv.machine.envelope import Envelope
 from raftkv.redis.handlers.blocking import wait_of
+from raftkv.replica.events import ClientServed, WaitEnded, WaitLost
+from raftkv.replica.part import Part
+from raftkv.replica.parts.blocking.clients import MEMBER_BYTES_MAX, WaitEvent, WaitingClients
+from raftkv.replica.request import INTERNAL, ErrorResponder, Request, refusal_to_wait, waiting_bytes
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_values import error_in, is_null, unavailability_in, value_of

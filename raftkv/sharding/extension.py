@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TypeVar, get_args
 
 from raftkv.commands.replies import Reply
-from raftkv.group.system.state import SystemState
 from raftkv.machine.interface import Context
+from raftkv.replica.system.state import SystemState
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.apply import execute, note_changes, on_restored, versions_of
 from raftkv.sharding.entries import OpenSession, change_with_branch, is_change

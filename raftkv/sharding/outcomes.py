@@ -29,12 +29,12 @@ import msgspec
 
 from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import Reply
-from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.forwarding.remote_replies import encoded_for_member, in_parts
-from raftkv.group.part import Part, ReplicaContext, Tick
-from raftkv.group.request import with_errors
-from raftkv.group.system.stored_replies import is_longer, pack
 from raftkv.machine.interface import Batch, Context
+from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
+from raftkv.replica.forwarding.remote_replies import encoded_for_member, in_parts
+from raftkv.replica.part import Part, ReplicaContext, Tick
+from raftkv.replica.request import with_errors
+from raftkv.replica.system.stored_replies import is_longer, pack
 from raftkv.sharding.state import BatchResults
 from raftkv.wire.peer import GroupOutcome
 

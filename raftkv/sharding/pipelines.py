@@ -15,9 +15,9 @@ from typing import Final
 from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import EARLIER_FAILED, SHED, SHED_AS_OLD
 from raftkv.commands.replies import Reply
-from raftkv.group.deferral import give_replies
-from raftkv.group.request import Request, apart, names_of
 from raftkv.redis.used_keys import CommandKeys
+from raftkv.replica.deferral import give_replies
+from raftkv.replica.request import Request, apart, names_of
 from raftkv.sharding.placement import CommandRoute, Fanout, Placement
 from raftkv.sharding.scatter import Plan, Routes, Step, step_of
 from raftkv.wire.resp_values import unavailability_in

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.part import Part
-from raftkv.group.replica import Replica
 from raftkv.raft.membership import Membership
+from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
+from raftkv.replica.part import Part
+from raftkv.replica.replica import Replica
 from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.groups import Groups
 from raftkv.sharding.recovery.fence import Fence, FencedRouter

@@ -19,10 +19,10 @@ from msgspec.structs import replace
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Encoded, Reply
-from raftkv.group.part import ReplicaContext
-from raftkv.group.request import INTERNAL, NOBODY, OwnResponder, Request, Responder, Route, part_of
-from raftkv.group.retries import Retries
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.replica.part import ReplicaContext
+from raftkv.replica.request import INTERNAL, NOBODY, OwnResponder, Request, Responder, Route, part_of
+from raftkv.replica.retries import Retries
 from raftkv.sharding.entries import Change
 from raftkv.sharding.placement import Placement
 from raftkv.sharding.remote_group import RemoteGroup

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from raftkv.group.forwarding.remote_replies import RemoteResponder
-from raftkv.group.part import Handlers, Part, ReplicaContext, Tick
-from raftkv.group.request import Request, Requester, apart
 from raftkv.machine.internal_commands import GROUPS
+from raftkv.replica.forwarding.remote_replies import RemoteResponder
+from raftkv.replica.part import Handlers, Part, ReplicaContext, Tick
+from raftkv.replica.request import Request, Requester, apart
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.wire.peer import SlowCommand
 

@@ -24,13 +24,13 @@ from raftkv.commands.command import READ
 from raftkv.commands.failures import NO_QUORUM, Failure
 from raftkv.commands.replies import Encoded, Error, Reply, unknown_command
 from raftkv.errors import Fatal
-from raftkv.group.part import Part, Tick
-from raftkv.group.read_index import read_index_request
-from raftkv.group.replica import Replica
-from raftkv.group.request import INTERNAL, TOO_LONG_TO_WAIT, WAITER_BYTES_MAX, OwnResponder, Request, Submit
 from raftkv.machine.envelope import Envelope, inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.handlers.blocking import wait_of
+from raftkv.replica.part import Part, Tick
+from raftkv.replica.read_index import read_index_request
+from raftkv.replica.replica import Replica
+from raftkv.replica.request import INTERNAL, TOO_LONG_TO_WAIT, WAITER_BYTES_MAX, OwnResponder, Request, Submit
 from raftkv.wire.resp_values import error_in, value_of
 
 REPEAT_MS: Final = 10

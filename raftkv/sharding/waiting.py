@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Error
-from raftkv.group.events import WaitEnded
-from raftkv.group.part import Part
-from raftkv.group.parts.blocking.clients import WaitingClients
+from raftkv.replica.events import WaitEnded
+from raftkv.replica.part import Part
+from raftkv.replica.parts.blocking.clients import WaitingClients
 from raftkv.sharding.cross_shard_waits import CrossShardWaits
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.placement import Fanout

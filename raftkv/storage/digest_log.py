@@ -1,4 +1,4 @@
-"""The files *.digests of a data directory: what user code changed in each entry (`group/changes/`).
+"""The files *.digests of a data directory: what user code changed in each entry (`replica/changes/`).
 
 A segment is named after its first entry, and has a frame for each record: length, CRC, MessagePack. Appends are not
 synced, so they survive a killed process, but not always a power loss. A record that is missing or damaged only leaves

@@ -134,7 +134,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     machine, machine_version, cluster_id: only members of this cluster, whose state machine has this name and knows this
         version, can use the snapshot.
     partial: what a partial backup lacks, in words. Empty in any other snapshot.
-    chain: the chain of change digests (`group/changes/chain.py`).
+    chain: the chain of change digests (`replica/changes/chain.py`).
     """
 
     index: int
@@ -188,7 +188,7 @@ class SnapshotWriter(Protocol):
         """Append a slice of the state.
 
         kind: a number from 1 on. It tells the reader which part of the state the slice belongs to
-            (`group/snapshots/taker.py`).
+            (`replica/snapshots/taker.py`).
 
         May block on the disk. Raises OSError.
         """

@@ -14,7 +14,7 @@ NewContext = Callable[[], Context]
 
 
 class MemoryLog:
-    """Begins with the machine's present state. `group/rewind.py` does the same for a member."""
+    """Begins with the machine's present state. `replica/rewind.py` does the same for a member."""
 
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine

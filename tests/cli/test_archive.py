@@ -12,11 +12,6 @@ from raftkv.cli.history import show_history
 from raftkv.cli.past import state_at
 from raftkv.cli.source import Source
 from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
-from raftkv.group.log_time import LogTime
-from raftkv.group.snapshots.slices import all_slices
-from raftkv.group.state import ReplicatedState
-from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.interface import Batch
 from raftkv.machine.internal_commands import add_libraries_command
 from raftkv.machine.meter import Meter
@@ -24,6 +19,11 @@ from raftkv.migration.carrier import Carrier
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.log_time import LogTime
+from raftkv.replica.snapshots.slices import all_slices
+from raftkv.replica.state import ReplicatedState
+from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
 from raftkv.storage.archive import ArchiveOwner, archive_of, snapshot_bytes

@@ -9,8 +9,8 @@ import pytest
 
 from raftkv.commands import documentation
 from raftkv.frontend.command_table import LOCAL_COMMANDS
-from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.registry import COMMANDS
+from raftkv.replica.system.commands import SYSTEM_COMMANDS
 
 
 def test_commands_and_blocks_belong_together() -> None:

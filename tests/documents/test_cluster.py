@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from raftkv.commands.command import command_table
 from raftkv.commands.replies import OK, ByProtocol
 from raftkv.errors import WrongMachine
-from raftkv.group.system.stored_replies import pack, unpack
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.system.stored_replies import pack, unpack
 from raftkv.testing import EmbeddedCluster, Harness
 from tests.support.extensions import STOCK, restart_with
 from tests.support.moving import SPREAD

@@ -5,9 +5,9 @@ import pytest
 from raftkv.archive import refill
 from raftkv.archive.merging import GroupSnapshot, merge
 from raftkv.commands.replies import OK
-from raftkv.group.snapshots.slices import MACHINE, all_slices
 from raftkv.redis.extensions.views.keeper import LINGER_MS
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.snapshots.slices import MACHINE, all_slices
 from raftkv.sharding.state import shard_state
 from tests.extensions.test_versions import restart_with
 from tests.frontend.test_lost_groups import interrupt, load, lose, run, stop, table

@@ -7,8 +7,8 @@ from raftkv.archive.replay import executable_snapshot
 from raftkv.cli.archive import machine_maker
 from raftkv.commands.replies import OK
 from raftkv.errors import WrongMachine
-from raftkv.group.snapshots.slices import MACHINE, all_slices
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.snapshots.slices import MACHINE, all_slices
 from raftkv.sharding.state import shard_state
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.files import Files

@@ -8,9 +8,9 @@ import pytest
 
 from raftkv.commands.failures import NOT_ADMITTED, SHED, TOO_MANY_CLIENTS
 from raftkv.frontend.parts.accept_queue import DEPARTURES_MIN, DEPARTURES_WITHIN_MS, INTERVAL_MS, RATE_MIN
-from raftkv.group.abandoned import SHED_AFTER_MS
 from raftkv.health.problems import OVERLOAD_S
 from raftkv.portable.polling import BROKEN, ENDING
+from raftkv.replica.abandoned import SHED_AFTER_MS
 from raftkv.wire.resp_encode import encode
 from tests.support.overload import queueing, send_and_leave, work
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.acl.rules import sha256
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.group.request import Request
+from raftkv.replica.request import Request
 from tests.redis_machine.newer_servers import in_older_words
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server

@@ -15,9 +15,9 @@ from raftkv.commands.command import WRITE
 from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import NULL_ARRAY, OK, Error
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
-from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.internal_commands import LAST_CHANGE, evict_command, exec_command
 from raftkv.redis.engine.locks import KeySet, Locks
+from raftkv.replica.request import INTERNAL, Request
 from raftkv.settings import FRAME_SLACK_BYTES
 from raftkv.sharding.entries import groups_command, is_change
 from raftkv.sharding.routing import Routing
@@ -26,7 +26,7 @@ from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.entries import Commit
 from raftkv.sharding.transactions.splitting import TOO_LARGE
 from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
-from tests.group.alone import Catch
+from tests.replica.alone import Catch
 from tests.support.cluster import Client, Cluster
 from tests.support.replies import says
 from tests.support.unbatched import without_rounds

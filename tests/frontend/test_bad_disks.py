@@ -1,4 +1,4 @@
-"""The clients of a follower whose disk is full or hung are served or told (`group/parts/lagging.py`)."""
+"""The clients of a follower whose disk is full or hung are served or told (`replica/parts/lagging.py`)."""
 
 import pytest
 

@@ -16,8 +16,8 @@ from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.frontend.parts.stopping import HOLD_MS
-from raftkv.group.events import ClientServed, WaitLost
-from raftkv.group.request import ErrorResponder
+from raftkv.replica.events import ClientServed, WaitLost
+from raftkv.replica.request import ErrorResponder
 from tests.support.cluster import Client, Cluster
 from tests.support.moving import SPREAD
 
@@ -81,7 +81,7 @@ def test_a_client_blocks_if_the_wrong_type_is_gone_when_its_member_checks(make_c
 def test_a_wrong_type_that_is_confirmed_after_a_leader_change_loses_no_job(make_cluster: Make, monkeypatch) -> None:
     late_replies = []
     monkeypatch.setattr(
-        "raftkv.group.parts.blocking.clients.ErrorResponder",
+        "raftkv.replica.parts.blocking.clients.ErrorResponder",
         lambda on_end: ErrorResponder(lambda error: late_replies.append((on_end, error))),
     )
     cluster = make_cluster(voters=3)

@@ -22,8 +22,8 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Push
 from raftkv.frontend.parts.tracking import Tracking
-from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.replica.request import INTERNAL, ErrorResponder, Request
 from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import read_reply

@@ -12,8 +12,8 @@ from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.frontend.handlers import cluster_keys
-from raftkv.group.request import INTERNAL, Request
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.request import INTERNAL, Request
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
 

@@ -11,7 +11,7 @@ from raftkv.commands.replies import OK, Error, Simple
 from raftkv.frontend.handlers.config_names import NAMES
 from raftkv.frontend.handlers.config_values import BadValue, memory_size
 from raftkv.frontend.parts.latency import Latency
-from raftkv.group.replica import Replica
+from raftkv.replica.replica import Replica
 from raftkv.runtime import logs
 from raftkv.settings import SETTINGS, LogSettings
 from tests.support.cluster import Client, Cluster

@@ -14,10 +14,10 @@ from raftkv.client.status import read_status
 from raftkv.commands.replies import OK, Error, Simple, Verbatim
 from raftkv.commands.unsupported import LEFT_OUT
 from raftkv.frontend.handlers.info import human
-from raftkv.group.parts import members as members_part
-from raftkv.group.system.formats import NEWEST_FORMAT
 from raftkv.raft.messages import Append
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.parts import members as members_part
+from raftkv.replica.system.formats import NEWEST_FORMAT
 from raftkv.runtime import clock
 from raftkv.runtime.memory import resident_bytes
 from raftkv.wire.peer import Forward

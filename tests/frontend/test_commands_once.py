@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.group.request import INTERNAL, Request
+from raftkv.replica.request import INTERNAL, Request
 from tests.support.cluster import Client, Cluster
 
 MakeCluster = Callable[..., Cluster]

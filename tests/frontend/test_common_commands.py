@@ -8,9 +8,9 @@ from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.frontend import dispatcher, fast_path, preparation
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.transaction import QUEUED
-from raftkv.group.proposer import Proposer
-from raftkv.group.request import apart
 from raftkv.redis.scripting.host import sha_of
+from raftkv.replica.proposer import Proposer
+from raftkv.replica.request import apart
 from raftkv.wire.resp_encode import WEIGHT_MAX
 from tests.frontend.test_fast_path import idle, pipeline
 from tests.frontend.test_provisional_watches import add_shard, elect

@@ -16,8 +16,8 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.replies import Error, LazyItems, Reply, SetReply, Simple
 from raftkv.frontend.huge_replies import HugeReplySender
-from raftkv.group.request import Request, Responder
 from raftkv.net.event_loop import HOLD_MS
+from raftkv.replica.request import Request, Responder
 from raftkv.wire import resp_encode
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import encode_command

@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.part_ticks import IDLE_INTERVAL_MS
+from raftkv.replica.part_ticks import IDLE_INTERVAL_MS
 from tests.support.cluster_nodes import call, call_all
 from tests.support.moving import SPREAD
 from tests.support.observing import CALL, statistics

@@ -6,13 +6,13 @@ import raftkv
 from raftkv.commands.failures import ENTRY_FULL
 from raftkv.commands.replies import OK, Error
 from raftkv.frontend.transaction import QUEUED
-from raftkv.group.state import commands_of
 from raftkv.machine.interface import DEFERRED, Context, Waiter
 from raftkv.machine.internal_commands import exec_command
 from raftkv.machine.meter import Meter
 from raftkv.machine.return_values import execute_writes
 from raftkv.machine.summary import summary
 from raftkv.machine.transactions import write_unwrapped
+from raftkv.replica.state import commands_of
 from tests.support.journals import JOURNALS, Journal, LowLevelJournal
 
 

@@ -5,8 +5,8 @@ from unittest import mock
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.parts.lagging import UNACKNOWLEDGED_MS_MAX
 from raftkv.raft.messages import RaftMessage
+from raftkv.replica.parts.lagging import UNACKNOWLEDGED_MS_MAX
 from raftkv.settings import DEFAULTS
 
 

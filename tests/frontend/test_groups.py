@@ -6,8 +6,8 @@ import pytest
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.replies import NULL_ARRAY, OK, Push, Simple
-from raftkv.group.events import MembersChanged
-from raftkv.group.request import INTERNAL, ErrorResponder, Request
+from raftkv.replica.events import MembersChanged
+from raftkv.replica.request import INTERNAL, ErrorResponder, Request
 from tests.support.replies import says
 from tests.support.two_groups import EVERYWHERE
 from tests.support.two_groups import groups as groups

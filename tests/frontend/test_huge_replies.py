@@ -17,8 +17,8 @@ from raftkv.errors import ProtocolError
 from raftkv.frontend import transaction
 from raftkv.frontend.huge_replies import kept_bytes, pieces_of
 from raftkv.frontend.transaction import QUEUED
-from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.request import INTERNAL, Request
+from raftkv.replica.forwarding.forwarder import Forwarder
+from raftkv.replica.request import INTERNAL, Request
 from raftkv.settings import FRAME_SLACK_BYTES
 from raftkv.wire import resp_encode, resp_interleave
 from raftkv.wire.peer import ForwardReply, LeaderSync

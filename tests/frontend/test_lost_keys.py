@@ -18,7 +18,7 @@ from raftkv.cli.progress import TERMINAL
 from raftkv.cli.source import opened
 from raftkv.commands.replies import OK
 from raftkv.errors import InvalidRequest
-from raftkv.group.state import date_of
+from raftkv.replica.state import date_of
 from raftkv.sharding.transactions.entries import PrepareRound
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.fetcher import Fetcher

@@ -14,10 +14,10 @@ from raftkv.cli.archive import machine_maker
 from raftkv.cli.history import show_history
 from raftkv.commands.replies import OK
 from raftkv.errors import InvalidRequest
-from raftkv.group.moments import AHEAD_MS_MAX
-from raftkv.group.snapshots.slices import all_slices
-from raftkv.group.state import commands_of, date_of
 from raftkv.machine.interface import Batch, ReadContext
+from raftkv.replica.moments import AHEAD_MS_MAX
+from raftkv.replica.snapshots.slices import all_slices
+from raftkv.replica.state import commands_of, date_of
 from raftkv.sharding.entries import is_change
 from raftkv.sharding.moves.entries import Give, Take
 from raftkv.storage.archive import Archive, folder_of_group, snapshot_bytes

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.events import MoveChanged
-from raftkv.group.parts.eviction import Eviction
+from raftkv.replica.events import MoveChanged
+from raftkv.replica.parts.eviction import Eviction
 from raftkv.runtime.memory import PROGRAM, MemoryGauge
 from raftkv.sharding.moves import room
 from tests.support.replies import says

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from raftkv.commands.keys import hash_slot
 from raftkv.commands.replies import OK
-from raftkv.group.parts.disk_room import DiskRoom
-from raftkv.group.settings import MoveLimits
-from raftkv.group.state import commands_of
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.engine.values import LISTED_MAX
+from raftkv.replica.parts.disk_room import DiskRoom
+from raftkv.replica.settings import MoveLimits
+from raftkv.replica.state import commands_of
 from raftkv.sharding.entries import Change
 from raftkv.sharding.moves.entries import Keep
 from raftkv.wire.resp_encode import encode

@@ -9,7 +9,7 @@ from raftkv.frontend import fast_path, table
 from raftkv.frontend.dispatcher import Dispatcher
 from raftkv.frontend.ping_replies import BatchWithoutPings, count_pings
 from raftkv.frontend.pings import PONG
-from raftkv.group.request import apart
+from raftkv.replica.request import apart
 from tests.simulation.text_mutants import put_back
 from tests.support.moving import SPREAD
 

@@ -7,7 +7,7 @@ import pytest
 from raftkv.archive.replay import NEVER
 from raftkv.commands.replies import OK
 from raftkv.commands.slots import PREFIXES_MAX
-from raftkv.group.events import MoveChanged
+from raftkv.replica.events import MoveChanged
 from tests.frontend.test_lost_groups import HALF, assert_serves, lose, run, table
 from tests.frontend.test_lost_keys import partial_backup, restore, restorer, values_of
 from tests.frontend.test_moments import Recording

@@ -6,12 +6,12 @@ from raftkv.commands.replies import NULL_ARRAY, OK
 from raftkv.frontend import transaction
 from raftkv.frontend.parts.ended_watches import EndedWatches
 from raftkv.frontend.parts.watch_recovery import WatchRecovery, _RecoveringExec
-from raftkv.group.guards import Guards
-from raftkv.group.speculation import SpeculativeReads
-from raftkv.group.state import ReplicatedState
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.provisional_watches import GUARD_BYTES_MAX, GUARD_KEYS_MAX, KeyspaceWatches
+from raftkv.replica.guards import Guards
+from raftkv.replica.speculation import SpeculativeReads
+from raftkv.replica.state import ReplicatedState
 from raftkv.sharding.moves import hidden_keys
 from tests.simulation.text_mutants import put_back
 

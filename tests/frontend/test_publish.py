@@ -13,7 +13,7 @@ from raftkv.frontend.handlers import subscribe
 from raftkv.frontend.parts.pubsub import broadcast, publishing, send_queue
 from raftkv.frontend.parts.pubsub.publishing import JOINING_MS
 from raftkv.frontend.parts.pubsub.subscriptions import NAME_TOO_LONG
-from raftkv.group.events import Published
+from raftkv.replica.events import Published
 from raftkv.wire.peer import Publications, PublicationsDelivered, SubscriberCounts
 from raftkv.wire.resp_encode import encode_pushes
 from tests.support.cluster import Client, Cluster

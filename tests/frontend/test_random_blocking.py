@@ -19,9 +19,9 @@ from raftkv.frontend.client_batch import ClientBatch
 from raftkv.frontend.fast_path import FastPath
 from raftkv.frontend.parts.blocking.first_tries import FirstTries
 from raftkv.frontend.parts.blocking.put_backs import PutBacks
-from raftkv.group.parts.blocking.queue import WaitingQueue
 from raftkv.machine.interface import Context
 from raftkv.redis import machine
+from raftkv.replica.parts.blocking.queue import WaitingQueue
 from tests.frontend.test_random_sessions import SETTINGS, STEPS, Run
 from tests.frontend.test_random_watches import count_calls
 from tests.simulation.text_mutants import put_back

@@ -4,10 +4,10 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Push
 from raftkv.errors import CommandError, Unsupported
-from raftkv.group.state import ReplicatedState
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.redis.extensions.views.live import LiveView
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.state import ReplicatedState
 from raftkv.testing import Harness
 from tests.support.limits import use_tables_above
 from tests.support.moving import Moving

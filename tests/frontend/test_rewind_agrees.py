@@ -11,10 +11,10 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK
-from raftkv.group.snapshots.manager import Snapshots
-from raftkv.group.state import ReplicatedState
 from raftkv.redis.engine.versions import UNDO_SINCE
 from raftkv.redis.registry import BUILT_IN
+from raftkv.replica.snapshots.manager import Snapshots
+from raftkv.replica.state import ReplicatedState
 from tests.redis_machine.casework import words
 from tests.support import limit_cases
 from tests.support.cases import CASES

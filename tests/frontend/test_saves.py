@@ -5,8 +5,8 @@ from unittest import mock
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.applier import Applier
 from raftkv.health.report import read_info
+from raftkv.replica.applier import Applier
 from tests.support.bad_members import hang
 
 pytestmark = pytest.mark.slow

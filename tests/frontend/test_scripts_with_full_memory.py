@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.group.state import commands_of
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.host import sha_of
+from raftkv.replica.state import commands_of
 from raftkv.sharding.transactions.entries import Commit
 from tests.frontend.test_across_groups import Gate
 from tests.integration.cluster import Client, ReplyError

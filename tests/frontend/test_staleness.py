@@ -11,8 +11,8 @@ import pytest
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import ProtocolError
-from raftkv.group.request import INTERNAL, Request
 from raftkv.raft.state import Role
+from raftkv.replica.request import INTERNAL, Request
 from raftkv.wire.peer import ForwardReply
 from tests.support.cluster import Client, Cluster
 

@@ -5,9 +5,9 @@ import pytest
 from raftkv.commands.failures import USERS_OUTDATED
 from raftkv.commands.replies import OK
 from raftkv.frontend.parts.stranded import UNREADY_MS
-from raftkv.group.applier import Applier
 from raftkv.health.problems import STALLED_MS
 from raftkv.net.lingering import LINGER_MS_MAX
+from raftkv.replica.applier import Applier
 from raftkv.web.readiness import why_unready
 from tests.support.bad_members import BAD, block, fill, hang
 from tests.support.two_groups import groups as groups

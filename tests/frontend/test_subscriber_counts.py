@@ -11,11 +11,11 @@ import pytest
 
 import raftkv
 from raftkv.commands.replies import OK, Error
-from raftkv.group.state import commands_of
 from raftkv.machine.internal_commands import MALFORMED, SUBSCRIBERS
 from raftkv.machine.subscribers import NameKind, SubscriberUpdate, decode_subscribers, subscribers_command
 from raftkv.migration.exporting import export
 from raftkv.redis.snapshot import StoredSubscribers, records_in
+from raftkv.replica.state import commands_of
 from tests.redis_machine.casework import MachineClient
 from tests.support.cluster_nodes import call, call_all, two_shards, words_of
 from tests.support.machine_backups import backup_of

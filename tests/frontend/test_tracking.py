@@ -10,7 +10,7 @@ import pytest
 from raftkv.commands.replies import OK, Push, Simple
 from raftkv.frontend.parts import tracking
 from raftkv.frontend.parts.stranded import UNREADY_MS
-from raftkv.group.events import KeysChanged
+from raftkv.replica.events import KeysChanged
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.support.cluster import Client, Cluster
 from tests.support.limits import use_tables_above

@@ -24,9 +24,9 @@ from raftkv.frontend.access import NOT_ALLOWED_IN_TRANSACTION as NOT_ALLOWED
 from raftkv.frontend.frontend import MUST_NOT_WAIT
 from raftkv.frontend.handlers import transactions as specs
 from raftkv.frontend.transaction import TOO_MANY
-from raftkv.group.request import Request
 from raftkv.machine import internal_commands
 from raftkv.machine.envelope import unwrap
+from raftkv.replica.request import Request
 from tests.frontend.test_connection import Desk, replies, send
 from tests.redis_machine.differential import families
 from tests.redis_machine.servers import REDIS_7

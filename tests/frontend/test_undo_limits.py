@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.group.undo_limits import PAUSE_FACTOR, UNDOS_MAX
+from raftkv.replica.undo_limits import PAUSE_FACTOR, UNDOS_MAX
 from tests.support.replies import says
 from tests.support.undos import OVERFLOW, is_undone, stopped
 

@@ -7,7 +7,7 @@ import pytest
 from raftkv.commands.failures import NO_QUORUM, recognize
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, OK
-from raftkv.group.request import TOO_LONG_TO_WAIT
+from raftkv.replica.request import TOO_LONG_TO_WAIT
 from tests.support.catching_up import SMALL_LOG, catch_up_from_a_snapshot
 from tests.support.leftovers import leftovers
 from tests.support.moving import SPREAD

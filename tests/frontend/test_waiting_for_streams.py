@@ -9,9 +9,9 @@ import pytest
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import NULL_ARRAY, Error
 from raftkv.frontend.parts.blocking import repeated_reads
-from raftkv.group import request
-from raftkv.group.parts.blocking.queue import SERVED_AFTERWARDS_MAX
-from raftkv.group.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT
+from raftkv.replica import request
+from raftkv.replica.parts.blocking.queue import SERVED_AFTERWARDS_MAX
+from raftkv.replica.request import TOO_LONG_TO_WAIT, TOO_MANY_WAIT
 from raftkv.wire.peer import Forward
 from tests.support.cluster import Client, Cluster
 

@@ -25,8 +25,8 @@ import hiredis
 
 from raftkv.commands.command import Command, Kind
 from raftkv.frontend.command_table import LOCAL_COMMANDS
-from raftkv.group.system.commands import SYSTEM_COMMANDS
 from raftkv.redis.registry import COMMANDS
+from raftkv.replica.system.commands import SYSTEM_COMMANDS
 from tests.hostile import rushes
 from tests.hostile.extremes import ALL_KEYS, PREPARATION, Argv, Extremes
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until

@@ -24,9 +24,9 @@ from raftkv.storage.files import Files
 from raftkv.storage.interface import Write
 from raftkv.storage.wal import Wal
 from raftkv.wire.peer import PROTOCOL_VERSION, Challenge, FrameParser, HelloReply, Knock, Proof, encode_frame
-from tests.group.test_hostile_messages import MESSAGES
 from tests.integration.caller import Caller, hello, logged
 from tests.integration.cluster import Cluster, Member, wait_until
+from tests.replica.test_hostile_messages import MESSAGES
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -18,8 +18,8 @@ import threading
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftkv.group.parts.users import UserChanges
-from raftkv.group.snapshots.file_jobs import Job
+from raftkv.replica.parts.users import UserChanges
+from raftkv.replica.snapshots.file_jobs import Job
 from raftkv.storage.files import Files
 from raftkv.storage.snapshots import SnapshotFiles, _Receiver
 from raftkv.storage.wal import Wal

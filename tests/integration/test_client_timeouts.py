@@ -11,7 +11,7 @@ import trio
 
 import raftkv
 from raftkv.errors import NotDone, OutcomeUnknown
-from raftkv.group.abandoned import OLD_MS
+from raftkv.replica.abandoned import OLD_MS
 from tests.integration.cluster import Cluster
 from tests.support.waiting import let_run_until
 

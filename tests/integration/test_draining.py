@@ -26,7 +26,7 @@ PRODUCE = "redis.call('RPUSH', 'jobs', ARGV[1]) redis.call('SET', 'k', ARGV[1]) 
 PRETENDING = """
 import os
 from raftkv.frontend.parts.procedures import Procedures
-from raftkv.group.replica import Replica
+from raftkv.replica.replica import Replica
 from msgspec.structs import replace
 
 def pretends(state):

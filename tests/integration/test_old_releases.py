@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftkv.group.system.formats import MINIMUM_FORMAT, NEWEST_FORMAT
 from raftkv.machine.lineage import MINIMUM_BASE_VERSION
+from raftkv.replica.system.formats import MINIMUM_FORMAT, NEWEST_FORMAT
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.integration.groups import GroupedCluster

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.group.state import commands_of
 from raftkv.machine.envelope import Envelope, SessionStamp, client_commands, decode_envelope, unwrap
 from raftkv.machine.internal_commands import WRAPPERS, exec_command
 from raftkv.redis import used_keys
 from raftkv.redis.registry import BUILT_IN
+from raftkv.replica.state import commands_of
 from raftkv.storage.files import Files
 from raftkv.storage.log_format import ENTRY
 from raftkv.storage.log_scan import LogScan

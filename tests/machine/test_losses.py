@@ -14,9 +14,9 @@ import msgspec
 import pytest
 
 import raftkv
-from raftkv.group.system.formats import FORMAT_0_16, FORMAT_0_17
-from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.machine_record import MachineRecord
+from raftkv.replica.system.formats import FORMAT_0_16, FORMAT_0_17
+from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.testing import Harness
 from tests.support.rows import entry, machine_of, store
 

@@ -1,4 +1,4 @@
-"""Which options a member warns about. tests/group/test_machine_record.py tests their replication."""
+"""Which options a member warns about. tests/replica/test_machine_record.py tests their replication."""
 
 import raftkv
 from examples.counter import Counter

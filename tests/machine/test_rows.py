@@ -15,15 +15,15 @@ import pytest
 
 import raftkv
 from raftkv.commands.replies import Error
-from raftkv.group.system.formats import FORMAT_0_7, FORMAT_0_8
-from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared import state
 from raftkv.machine.declared.browsing import StateBrowser
 from raftkv.machine.declared.migrations import try_migrations
 from raftkv.machine.declared.recording import apply_schema
 from raftkv.machine.declared.rows import MutableRows
 from raftkv.machine.declared.state import UndoLog
+from raftkv.replica.system.formats import FORMAT_0_7, FORMAT_0_8
+from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.machine_record import MachineRecord
 from tests.simulation.text_mutants import put_back
 from tests.support.rows import entry, machine_of, store, write
 

@@ -15,11 +15,11 @@ import pytest
 import raftkv
 from raftkv.commands.refusals import Refused
 from raftkv.errors import CommandError
-from raftkv.group.system.formats import FORMAT_0_6, FORMAT_0_7
-from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.machine_record import MachineRecord
 from raftkv.machine.declared.json_arguments import JsonArgument
 from raftkv.machine.interface import Context
+from raftkv.replica.system.formats import FORMAT_0_6, FORMAT_0_7
+from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.testing import Harness, conformance
 from tests.machine.typed_values import (
     KEYS,

@@ -17,10 +17,10 @@ import pytest
 
 import raftkv
 from raftkv.errors import CommandError
-from raftkv.group.write_trials import Sampling
 from raftkv.machine.determinism.load_check import refusals_at_load
 from raftkv.machine.determinism.trial import Trials, is_in_trial
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.write_trials import Sampling
 from raftkv.server.machine_loading import ready
 from raftkv.settings import Settings
 from raftkv.testing import Harness

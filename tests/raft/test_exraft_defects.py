@@ -1,7 +1,7 @@
 """Bugs that were found in ExRaft. raftkv keeps ExRaft's contract, and must not have its bugs.
 
 Each docstring tells what ExRaft did. The numbers are those of the list of bugs. E11 and E14 are in
-tests/group/test_exraft_callbacks.py. E12 and E13 are tested here with members that never change.
+tests/replica/test_exraft_callbacks.py. E12 and E13 are tested here with members that never change.
 """
 
 from __future__ import annotations

@@ -18,8 +18,6 @@ from raftkv.commands.documentation import CommandDocs
 from raftkv.commands.replies import OK, Error
 from raftkv.commands.specs import Specs
 from raftkv.errors import StorageCorrupt
-from raftkv.group.settings import MoveLimits
-from raftkv.group.snapshots.slices import all_slices
 from raftkv.migration.values import PART_BYTES
 from raftkv.redis.engine.values import LISTED_MAX, Splittable, WithTimes
 from raftkv.redis.extensions.defaults import default_extensions
@@ -30,6 +28,8 @@ from raftkv.redis.rdb.walk import DATE_BYTES
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.types.codec import CollectionCodec
 from raftkv.redis.types.data_type import DataType, SizeSample
+from raftkv.replica.settings import MoveLimits
+from raftkv.replica.snapshots.slices import all_slices
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.files import Files
 from raftkv.wire.resp_encode import encode

@@ -7,7 +7,7 @@ command::
                                  member (old)    answers "unknown command" and changes nothing
 
 Now the members have different states. So each command belongs to a version of the machine, and the leader refuses a
-command until all members have its version (`raftkv/group/system/versions.py`). A spec has version 1 if it names no
+command until all members have its version (`raftkv/replica/system/versions.py`). A spec has version 1 if it names no
 other one. So a new spec without a version would cause exactly this fault.
 
 The same holds for a restart, which executes the old log again: an old entry must always lead to the same state.
@@ -25,8 +25,6 @@ import pytest
 
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error
-from raftkv.group.system.commands import SPECS as SYSTEM_SPECS
-from raftkv.group.system.machine import SystemMachine
 from raftkv.machine import internal_commands
 from raftkv.machine.envelope import commands_in
 from raftkv.machine.interface import Batch, Context
@@ -37,6 +35,8 @@ from raftkv.redis.handlers.costs import Cost
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import COMMANDS, SPECS
 from raftkv.redis.scripting.runner import translation_steps
+from raftkv.replica.system.commands import SPECS as SYSTEM_SPECS
+from raftkv.replica.system.machine import SystemMachine
 from raftkv.sharding.entries import AddGroup, groups_command
 from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
@@ -173,7 +173,7 @@ def test_system_commands_are_known_to_all_members() -> None:
     internal = with_sharding(SystemMachine(RedisMachine()))._handlers.keys() - {
         spec.name.encode() for spec in SYSTEM_SPECS
     }
-    internal.remove(b"raft.then")  # it waits for FORMAT_0_10: see tests/group/test_timers_and_results.py
+    internal.remove(b"raft.then")  # it waits for FORMAT_0_10: see tests/replica/test_timers_and_results.py
     assert (names, internal - {GROUPS.lower()}) == (SYSTEM_COMMANDS, INTERNAL_SYSTEM_COMMANDS), (
         "Older members do not have the same commands of raftkv itself, and their states would differ:"
         f" {STOP_ALL_MEMBERS}"

@@ -7,7 +7,7 @@ import pytest
 from raftkv import config
 from raftkv.commands.failures import AUTOMATIC_MEMORY_FULL as OOM
 from raftkv.commands.replies import OK
-from raftkv.group.parts.eviction import Eviction
+from raftkv.replica.parts.eviction import Eviction
 from raftkv.runtime import memory, memory_limit
 from raftkv.settings import DEFAULTS
 

@@ -9,8 +9,8 @@ import pytest
 import raftkv
 from raftkv.datadir.skipped_entries import SkippedEntries, SkippedEntry
 from raftkv.errors import StorageCorrupt
-from raftkv.group.parts import backups as part
-from raftkv.group.snapshots import log_length
+from raftkv.replica.parts import backups as part
+from raftkv.replica.snapshots import log_length
 from raftkv.runtime import backups, clock
 from raftkv.storage.archive import Archive
 from raftkv.storage.files import Files

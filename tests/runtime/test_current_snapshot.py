@@ -1,6 +1,6 @@
 from unittest import mock
 
-from raftkv.group.applier import Applier
+from raftkv.replica.applier import Applier
 from raftkv.runtime.current_snapshot import CurrentSnapshot
 
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 import trio
 
-from raftkv.group.parts.effects import Due
 from raftkv.machine.interface import Effect
+from raftkv.replica.parts.effects import Due
 from raftkv.runtime import offloading
 from raftkv.runtime.effect_runner import EffectRunner, EffectStats
 from raftkv.runtime.logs import library_log

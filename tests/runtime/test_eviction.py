@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.replies import OK, Error
-from raftkv.group.parts import eviction
-from raftkv.group.replica import Replica
 from raftkv.machine.internal_commands import EVICT
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.parts import eviction
+from raftkv.replica.replica import Replica
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.runtime.memory import MemoryGauge
 from raftkv.wire.peer import KeysRead, MemoryExcess

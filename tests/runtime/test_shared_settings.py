@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from raftkv.commands.replies import OK, Error, Simple
-from raftkv.group.snapshots.file_jobs import Job
 from raftkv.raft.state import Role
+from raftkv.replica.snapshots.file_jobs import Job
 from raftkv.runtime import passwords
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from raftkv.runtime.passwords import hashed

@@ -12,11 +12,11 @@ from raftkv.extensions.search.aggregation import pipeline as aggregation
 from raftkv.extensions.search.commands.shards import Matches
 from raftkv.extensions.search.model import Field, Hit, IndexDefinition, Result, SearchRequest
 from raftkv.frontend.health_watch import own_report
-from raftkv.group.settings import GroupSettings
 from raftkv.health.problems import assess
 from raftkv.machine import query_memory
 from raftkv.redis.extensions.views import queries, transfer
 from raftkv.redis.extensions.views.queries import ViewQueries
+from raftkv.replica.settings import GroupSettings
 from raftkv.runtime import memory
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
 from tests.search.driver import Driver

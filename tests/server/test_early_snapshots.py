@@ -137,7 +137,7 @@ async def test_a_replay_with_changed_code_can_be_undone_until_it_is_saved(tmp_pa
 
 @pytest.mark.long
 async def test_a_member_that_is_stopped_during_its_replay_finishes_it(tmp_path, monkeypatch):
-    monkeypatch.setattr("raftkv.group.applier.APPLY_NS_MAX", 1)
+    monkeypatch.setattr("raftkv.replica.applier.APPLY_NS_MAX", 1)
     async with serve(tmp_path, COUNTER, NO_SNAPSHOTS) as server:
         for _ in range(20):
             await server.write("ADD")

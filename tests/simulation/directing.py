@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from raftkv.commands.command import Kind
-from raftkv.group.settings import GroupSettings, SnapshotSettings
 from raftkv.machine.interface import StateMachine
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
+from raftkv.replica.settings import GroupSettings, SnapshotSettings
 from tests.simulator.history import Operation
 from tests.simulator.member import SimulatedMember
 from tests.simulator.scenario import Scenario

@@ -17,32 +17,6 @@ import pytest
 
 from raftkv.commands.command import READ
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.group import log_time, state
-from raftkv.group.applier import Applier
-from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
-from raftkv.group.forwarding.remote_replies import RemoteResponder
-from raftkv.group.forwarding.router import Router
-from raftkv.group.health import HealthExchange
-from raftkv.group.log_time import LogTime, LowerBound
-from raftkv.group.outbound import Outbound
-from raftkv.group.part import ReplicaContext
-from raftkv.group.parts.blocking.clients import WaitingClients
-from raftkv.group.parts.blocking.queue import _Client
-from raftkv.group.parts.members import Goal, Members, _MembershipChange
-from raftkv.group.proposer import Proposal, Proposals, Proposer
-from raftkv.group.reads import FollowerReads, LeaderReads, ReadExecutor, ReadIndexRequest
-from raftkv.group.replica import Replica, Turn
-from raftkv.group.request import Request, RequestBatch
-from raftkv.group.settings import GroupSettings, SnapshotSettings
-from raftkv.group.snapshots import slices as slices_file
-from raftkv.group.snapshots.manager import Snapshots
-from raftkv.group.snapshots.receiver import SnapshotReceiver
-from raftkv.group.snapshots.sender import SnapshotSender, _Transfer
-from raftkv.group.state import ReplicatedState
-from raftkv.group.system import sessions
-from raftkv.group.system.machine import SystemMachine
-from raftkv.group.system.sessions import NEW, Session, SessionLimits, Sessions, SessionWalk
 from raftkv.machine.interface import Context, Origin, StateMachine
 from raftkv.raft import election, reads, replication
 from raftkv.raft import membership as membership_module
@@ -58,6 +32,32 @@ from raftkv.redis.engine import watches
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.watches import Watches, WatchTable
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica import log_time, state
+from raftkv.replica.applier import Applier
+from raftkv.replica.forwarding.forwarder import Forwarder
+from raftkv.replica.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
+from raftkv.replica.forwarding.remote_replies import RemoteResponder
+from raftkv.replica.forwarding.router import Router
+from raftkv.replica.health import HealthExchange
+from raftkv.replica.log_time import LogTime, LowerBound
+from raftkv.replica.outbound import Outbound
+from raftkv.replica.part import ReplicaContext
+from raftkv.replica.parts.blocking.clients import WaitingClients
+from raftkv.replica.parts.blocking.queue import _Client
+from raftkv.replica.parts.members import Goal, Members, _MembershipChange
+from raftkv.replica.proposer import Proposal, Proposals, Proposer
+from raftkv.replica.reads import FollowerReads, LeaderReads, ReadExecutor, ReadIndexRequest
+from raftkv.replica.replica import Replica, Turn
+from raftkv.replica.request import Request, RequestBatch
+from raftkv.replica.settings import GroupSettings, SnapshotSettings
+from raftkv.replica.snapshots import slices as slices_file
+from raftkv.replica.snapshots.manager import Snapshots
+from raftkv.replica.snapshots.receiver import SnapshotReceiver
+from raftkv.replica.snapshots.sender import SnapshotSender, _Transfer
+from raftkv.replica.state import ReplicatedState
+from raftkv.replica.system import sessions
+from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.sessions import NEW, Session, SessionLimits, Sessions, SessionWalk
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore
 from raftkv.wire.peer import PROTOCOL_VERSION, LeaderSync, PeerMessage
 from tests.raft.mutants import counts_learners
@@ -1080,8 +1080,8 @@ def revives_old_stamps(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Watches, "enter", naive)
 
 
-# ---- leader syncs. Each mutant leaves out one of the rules in group/forwarding/leader_sync.py. They hold for forwarded
-# writes and for waiting clients
+# ---- leader syncs. Each mutant leaves out one of the rules in replica/forwarding/leader_sync.py. They hold for
+# forwarded writes and for waiting clients
 
 
 def syncs_with_an_old_entry(patch: pytest.MonkeyPatch) -> None:

@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from raftkv.group.moments import MomentClock
 from raftkv.redis import eviction, last_change, serving, used_keys
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import Locks
+from raftkv.replica.moments import MomentClock
 from raftkv.sharding import apply as group_changes
 from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.moves import apply as move_changes

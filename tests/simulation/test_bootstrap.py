@@ -9,12 +9,12 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
-from raftkv.group.settings import GroupSettings
 from raftkv.raft.node import Node
 from raftkv.raft.state import RaftState
+from raftkv.replica.settings import GroupSettings
 from raftkv.testing.failure import RuleBroken
 from raftkv.wire.resp_encode import encode
-from tests.group.alone import Catch
+from tests.replica.alone import Catch
 from tests.simulation.directing import IMPATIENT, leader_of
 from tests.simulator.scenario import Scenario
 from tests.simulator.simulation import Simulation

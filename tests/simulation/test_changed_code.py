@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 import raftkv
 from raftkv.errors import ReplayDiffers
-from raftkv.group.changes.chain import ChangeChain
-from raftkv.group.changes.comparison import ChainComparison
-from raftkv.group.changes.recorder import ChangeRecorder
-from raftkv.group.events import Divergence, KeysChanged
-from raftkv.group.state import ReplicatedState
 from raftkv.machine.declared.executor import _record_effects
 from raftkv.machine.declared.stored_form import StoredForm
+from raftkv.replica.changes.chain import ChangeChain
+from raftkv.replica.changes.comparison import ChainComparison
+from raftkv.replica.changes.recorder import ChangeRecorder
+from raftkv.replica.events import Divergence, KeysChanged
+from raftkv.replica.state import ReplicatedState
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.testing.failure import RuleBroken
 from tests.simulation.text_mutants import put_back

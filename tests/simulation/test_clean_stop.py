@@ -7,9 +7,9 @@ from itertools import permutations, product
 
 import pytest
 
-from raftkv.group.changes.recorder import ChangeRecorder
-from raftkv.group.snapshots.manager import Snapshots
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave, without_new_entries
+from raftkv.replica.changes.recorder import ChangeRecorder
+from raftkv.replica.snapshots.manager import Snapshots
 from raftkv.runtime.early_snapshots import SETTLE_MS_MAX
 from raftkv.testing.failure import RuleBroken
 from tests.simulation.test_changed_code import Original

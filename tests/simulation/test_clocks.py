@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.log_time import LogTime
+from raftkv.replica.log_time import LogTime
 from raftkv.testing.failure import RuleBroken
 from tests.simulation.directing import IMPATIENT, directed, leader_of, restart
 from tests.simulator.clock import HOUR_MS, YEAR_MS

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.request import INTERNAL, LONG_WEIGHT, Request
 from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import Role
-from tests.group.alone import Catch
+from raftkv.replica.request import INTERNAL, LONG_WEIGHT, Request
+from tests.replica.alone import Catch
 from tests.simulation.directing import IMPATIENT, PATIENT, directed, elect, leader_of, separate
 from tests.simulation.mutants import answers_on_any_link
 from tests.simulator.history import Operation, Outcome

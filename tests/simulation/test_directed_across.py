@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
-from raftkv.group.events import ClientServed
-from raftkv.group.settings import GroupSettings
 from raftkv.machine.internal_commands import evict_command, last_change_command
+from raftkv.replica.events import ClientServed
+from raftkv.replica.settings import GroupSettings
 from raftkv.sharding.entries import RemoveGroup, groups_command
 from tests.simulation.directing import PATIENT
 from tests.support.simulated_groups import (

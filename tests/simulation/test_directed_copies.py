@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.group.events import ClientServed, WaitLost
+from raftkv.replica.events import ClientServed, WaitLost
 from raftkv.sharding.transactions import limits
 from tests.simulation.directing import IMPATIENT
 from tests.simulation.test_directed_rounds import (

@@ -11,11 +11,11 @@ import msgspec
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.events import ClientServed
-from raftkv.group.settings import MoveLimits
-from raftkv.group.state import commands_of
 from raftkv.machine.internal_commands import GROUPS, exec_command, watch_command
 from raftkv.redis.engine import database
+from raftkv.replica.events import ClientServed
+from raftkv.replica.settings import MoveLimits
+from raftkv.replica.state import commands_of
 from raftkv.sharding.apply import shared_of
 from raftkv.sharding.entries import BeginMove, Change, CopyShared, InFirstGroup, RemoveGroup, StopMove, groups_command
 from raftkv.sharding.moves import mover as moves

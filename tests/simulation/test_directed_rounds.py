@@ -8,10 +8,10 @@ from __future__ import annotations
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.events import ClientServed, KeysChanged
 from raftkv.machine.internal_commands import users_command
 from raftkv.redis.admission import check
 from raftkv.redis.engine import database
+from raftkv.replica.events import ClientServed, KeysChanged
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.entries import Resolve

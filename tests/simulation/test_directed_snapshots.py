@@ -9,10 +9,10 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.errors import StorageCorrupt
-from raftkv.group.proposer import Proposer
-from raftkv.group.replica import Replica
-from raftkv.group.settings import SnapshotSettings
 from raftkv.raft.messages import Entry
+from raftkv.replica.proposer import Proposer
+from raftkv.replica.replica import Replica
+from raftkv.replica.settings import SnapshotSettings
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of, separate
 from tests.simulation.mutants import cuts_what_a_snapshot_in_progress_needs, takes_skipped_writes_for_lost
 from tests.simulator.history import Outcome

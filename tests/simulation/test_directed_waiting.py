@@ -7,11 +7,11 @@ import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN
-from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
-from raftkv.group.settings import SnapshotSettings
 from raftkv.machine.interface import Batch
 from raftkv.raft.messages import Entry
 from raftkv.raft.settings import RaftSettings
+from raftkv.replica.events import ClientServed, Event, WaitEnded, WaitLost
+from raftkv.replica.settings import SnapshotSettings
 from tests.simulation.directing import IMPATIENT, WITHOUT_MEMORY, directed, leader_of, separate
 from tests.simulator.member import SimulatedMember
 

@@ -11,11 +11,11 @@ import msgspec
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.pace import BATCHES_PER_TRIP, INTERVAL_MS_MIN
-from raftkv.group.reads import FollowerReads, LeaderReads
-from raftkv.group.settings import GroupSettings
 from raftkv.raft.messages import Append
 from raftkv.redis.engine import database
+from raftkv.replica.pace import BATCHES_PER_TRIP, INTERVAL_MS_MIN
+from raftkv.replica.reads import FollowerReads, LeaderReads
+from raftkv.replica.settings import GroupSettings
 from raftkv.testing.failure import RuleBroken
 from raftkv.wire.peer import Forward
 from tests.simulation import mutants

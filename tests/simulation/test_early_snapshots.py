@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.group.snapshots.manager import Snapshots
+from raftkv.replica.snapshots.manager import Snapshots
 from tests.simulation.mutants import cuts_before_the_snapshot_is_durable, verifying, with_snapshots
 from tests.simulator.failure import SimulationFailed
 from tests.simulator.scenario import (

@@ -8,9 +8,9 @@ from collections import Counter
 import pytest
 
 from raftkv.commands.replies import Reply
-from raftkv.group.parts.effects import Due, Effects
 from raftkv.machine.interface import Context, Effect
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.parts.effects import Due, Effects
 from tests.simulator.failure import SimulationFailed
 from tests.simulator.scenario import draw_scenario
 from tests.simulator.simulation import Simulation

@@ -8,17 +8,17 @@ import pytest
 
 from raftkv.frontend.handlers import raft as raft_commands
 from raftkv.frontend.handlers.replication import Copies
-from raftkv.group.announcer import Announcer
-from raftkv.group.disk_speed import DiskSpeed
-from raftkv.group.forwarding import forwarder
-from raftkv.group.parts import members
-from raftkv.group.parts.backups import Backups
-from raftkv.group.parts.blocking.queue import WaitingQueue
-from raftkv.group.reads import FollowerReads, LeaderReads
-from raftkv.group.replica import Replica
-from raftkv.group.speculation import SpeculativeReads
 from raftkv.raft import follower_commit, reads, replication, stopping
 from raftkv.raft.state import RaftState
+from raftkv.replica.announcer import Announcer
+from raftkv.replica.disk_speed import DiskSpeed
+from raftkv.replica.forwarding import forwarder
+from raftkv.replica.parts import members
+from raftkv.replica.parts.backups import Backups
+from raftkv.replica.parts.blocking.queue import WaitingQueue
+from raftkv.replica.reads import FollowerReads, LeaderReads
+from raftkv.replica.replica import Replica
+from raftkv.replica.speculation import SpeculativeReads
 from raftkv.runtime.driver import Driver
 from raftkv.sharding.wait_timeouts import WaitTimeouts
 from raftkv.testing.failure import RuleBroken

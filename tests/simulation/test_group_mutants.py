@@ -7,15 +7,15 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
-from raftkv.group.deferral import give_replies
-from raftkv.group.forwarding.forwarder import Forwarder
-from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.parts.blocking.queue import WaitingQueue
-from raftkv.group.parts.users import UserChanges
-from raftkv.group.proposer import Proposer
-from raftkv.group.settings import GroupSettings
-from raftkv.group.system.sessions import Sessions
 from raftkv.raft.state import Role
+from raftkv.replica.deferral import give_replies
+from raftkv.replica.forwarding.forwarder import Forwarder
+from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
+from raftkv.replica.parts.blocking.queue import WaitingQueue
+from raftkv.replica.parts.users import UserChanges
+from raftkv.replica.proposer import Proposer
+from raftkv.replica.settings import GroupSettings
+from raftkv.replica.system.sessions import Sessions
 from raftkv.sharding import apply as group_changes
 from raftkv.sharding import broadcast, pipelines, routing
 from raftkv.sharding.outcomes import Outcomes

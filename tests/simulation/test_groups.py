@@ -8,8 +8,8 @@ from itertools import product
 import pytest
 
 from raftkv.commands.command import Kind
-from raftkv.group.settings import GroupSettings
 from raftkv.raft.settings import RaftSettings
+from raftkv.replica.settings import GroupSettings
 from tests.simulator.member import Observer
 from tests.simulator.scenario import AUTO_SEEDS_FROM, Scenario, draw_scenario
 from tests.simulator.simulation import Simulation, run

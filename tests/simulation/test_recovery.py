@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.commands.command import Kind
-from raftkv.group.settings import SnapshotSettings
+from raftkv.replica.settings import SnapshotSettings
 from raftkv.testing.failure import RuleBroken
 from tests.simulation.directing import WITHOUT_MEMORY, directed, leader_of
 from tests.simulator.simulation import Simulation

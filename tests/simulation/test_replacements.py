@@ -6,10 +6,10 @@ from collections import Counter
 
 import pytest
 
-from raftkv.group.system.formats import FORMAT_0_16
 from raftkv.raft import directories, election, reads, replication
 from raftkv.raft.node import Node
 from raftkv.raft.state import RaftState
+from raftkv.replica.system.formats import FORMAT_0_16
 from tests.raft import test_directories as core
 from tests.simulation.text_mutants import put_back
 from tests.simulator.failure import SimulationFailed

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from raftkv.commands.command import READ, WRITE
-from raftkv.group.events import ClientServed
-from raftkv.group.settings import GroupSettings
-from raftkv.group.speculation import SpeculativeReads
 from raftkv.machine.envelope import Envelope
 from raftkv.machine.internal_commands import watch_command
+from raftkv.replica.events import ClientServed
+from raftkv.replica.settings import GroupSettings
+from raftkv.replica.speculation import SpeculativeReads
 from raftkv.wire.peer import Forward
 from tests.simulation import mutants
 from tests.simulation.directing import PATIENT, Directed

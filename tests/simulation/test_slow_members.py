@@ -3,11 +3,11 @@
 import pytest
 
 from raftkv.commands.command import WRITE
-from raftkv.group.parts.backlog import ApplyBacklog
 from raftkv.raft import election
 from raftkv.raft.messages import EntryKind
 from raftkv.raft.settings import RaftSettings
 from raftkv.raft.state import RaftState
+from raftkv.replica.parts.backlog import ApplyBacklog
 from tests.simulation.directing import directed, elect, separate
 from tests.simulation.runs import first_run
 from tests.simulation.text_mutants import put_back

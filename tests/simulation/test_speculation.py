@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftkv.group.speculation import SpeculativeReads, _HeldReplies
 from raftkv.redis.provisional_watches import KeyspaceWatches
 from raftkv.redis.scripting.runner import Runner
+from raftkv.replica.speculation import SpeculativeReads, _HeldReplies
 from tests.simulation.mutants import by_lease, with_stale_leaders, with_transactions
 from tests.simulation.test_group_mutants import with_failovers
 from tests.simulation.text_mutants import put_back

@@ -3,12 +3,12 @@
 import pytest
 
 from raftkv.commands.command import READ, WRITE
-from raftkv.group.forwarding.remote_replies import RemoteResponder
-from raftkv.group.forwarding.router import Router
-from raftkv.group.parts import stalls
-from raftkv.group.parts.disk_room import DiskRoom
 from raftkv.health import problems
 from raftkv.raft.settings import RaftSettings
+from raftkv.replica.forwarding.remote_replies import RemoteResponder
+from raftkv.replica.forwarding.router import Router
+from raftkv.replica.parts import stalls
+from raftkv.replica.parts.disk_room import DiskRoom
 from raftkv.testing.failure import RuleBroken
 from tests.simulation.directing import directed, elect
 from tests.simulation.text_mutants import put_back

@@ -6,8 +6,8 @@ from raftkv.frontend.parts.pubsub.broadcast import Broadcast
 from raftkv.frontend.parts.pubsub.ordering import Ordering
 from raftkv.frontend.parts.pubsub.publishing import Publishing
 from raftkv.frontend.parts.pubsub.send_queue import SendQueue
-from raftkv.group.forwarding.router import Router
-from raftkv.group.proposer import Proposer
+from raftkv.replica.forwarding.router import Router
+from raftkv.replica.proposer import Proposer
 from tests.simulation.text_mutants import put_back, wrong_code
 from tests.simulator.failure import SimulationFailed
 from tests.simulator.scenario import SUBSCRIBER_SEEDS

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 import raftkv
-from raftkv.group.system.outbox import Outbox
 from raftkv.machine.declared.state import Map, UndoLog
 from raftkv.machine.declared.timers import DeadlineMap, Timer
+from raftkv.replica.system.outbox import Outbox
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.failure import SimulationFailed
 from tests.simulator.scenario import draw_scenario
@@ -114,7 +114,7 @@ def test_timers_fire_once_and_results_are_recorded_once(seeds):
 @pytest.mark.parametrize("seeds", [range(1, 4), pytest.param(range(4, 40), marks=pytest.mark.deep)], ids=str)
 def test_the_rules_hold_in_bursts_and_while_a_new_leader_hands_out_its_outbox(seeds, monkeypatch):
     monkeypatch.setattr("raftkv.machine.declared.timers.PER_ENTRY_MAX", 2)
-    monkeypatch.setattr("raftkv.group.parts.effects.HAND_OUT_MAX", 1)
+    monkeypatch.setattr("raftkv.replica.parts.effects.HAND_OUT_MAX", 1)
     assert sum(map(run, seeds)) > 20 * len(seeds)
 
 

@@ -9,15 +9,15 @@ import pytest
 from msgspec.structs import replace
 
 from raftkv.archive import merging
-from raftkv.group.parts.machine_config import MachineConfig
-from raftkv.group.parts.moment_snapshots import MomentSnapshots
-from raftkv.group.rewind import Rewinder
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.redis import eviction, undoing
 from raftkv.redis.copies import effects, needs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.reach import Reach
 from raftkv.redis.scripting import pubsub
+from raftkv.replica.parts.machine_config import MachineConfig
+from raftkv.replica.parts.moment_snapshots import MomentSnapshots
+from raftkv.replica.rewind import Rewinder
 from raftkv.sharding import gathering, pipelines
 from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.cross_shard_waits import CrossShardWaits

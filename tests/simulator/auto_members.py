@@ -30,7 +30,7 @@ RETRY_US = 150_000
 
 @dataclass
 class _Answer:
-    """Notes whether a command has got its OK (`raftkv.group.request.Responder`)."""
+    """Notes whether a command has got its OK (`raftkv.replica.request.Responder`)."""
 
     is_ok: bool = False
     resp3 = remote = readonly = False

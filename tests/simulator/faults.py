@@ -14,9 +14,9 @@ from raftkv.commands.command import Kind
 from raftkv.commands.failures import Failure
 from raftkv.commands.replies import OK, Reply
 from raftkv.errors import StorageCorrupt
-from raftkv.group.system.machine_record import SET_VERSION
 from raftkv.raft.membership import Membership
 from raftkv.raft.state import FORGOTTEN
+from raftkv.replica.system.machine_record import SET_VERSION
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.auto_members import AutoMembers
 from tests.simulator.event_recorder import EventRecorder
@@ -30,8 +30,8 @@ from tests.simulator.schedule import Schedule
 
 @dataclass
 class _Operator:
-    """Receives the answer to an operator's command (`raftkv.group.request.Responder`). Only one answer matters: OK to a
-    change of the members. Then the change must be committed."""
+    """Receives the answer to an operator's command (`raftkv.replica.request.Responder`). Only one answer matters: OK to
+    a change of the members. Then the change must be committed."""
 
     _argv: list[bytes]
     _schedule: Schedule

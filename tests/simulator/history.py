@@ -2,7 +2,7 @@
 cluster promises.
 
 An operation is one request of one client: some commands, sent together. Times are simulated microseconds. An operation
-ends in one of three ways, which are those of `raftkv.group.request.Responder` as a client sees them:
+ends in one of three ways, which are those of `raftkv.replica.request.Responder` as a client sees them:
 
   ok        executed once, between `invoked_us` and `returned_us`; `replies` has the replies
   unknown   may have been executed at any time after `invoked_us`, may still be executed later, or never

@@ -26,7 +26,13 @@ from msgspec.structs import replace
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import LeaseInForce, ProtocolError
-from raftkv.group.events import (
+from raftkv.machine.declared.results import Then
+from raftkv.machine.interface import StateMachine
+from raftkv.net.event_loop import QUIET_S
+from raftkv.raft.directories import is_retired
+from raftkv.raft.membership import Membership
+from raftkv.raft.messages import Entry
+from raftkv.replica.events import (
     ClientServed,
     ConsistencyVerdict,
     Event,
@@ -35,15 +41,9 @@ from raftkv.group.events import (
     WaitEnded,
     WaitLost,
 )
-from raftkv.group.parts.effects import Due
-from raftkv.group.request import INTERNAL, Request, Responder
-from raftkv.group.system.formats import NEWEST_FORMAT
-from raftkv.machine.declared.results import Then
-from raftkv.machine.interface import StateMachine
-from raftkv.net.event_loop import QUIET_S
-from raftkv.raft.directories import is_retired
-from raftkv.raft.membership import Membership
-from raftkv.raft.messages import Entry
+from raftkv.replica.parts.effects import Due
+from raftkv.replica.request import INTERNAL, Request, Responder
+from raftkv.replica.system.formats import NEWEST_FORMAT
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, Driver
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.settings import FIRST_GROUP

@@ -16,10 +16,10 @@ from typing import Any
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Reply
-from raftkv.group.state import commands_of
 from raftkv.machine.envelope import commands_in
 from raftkv.machine.interface import DEFERRED, Context
 from raftkv.raft.messages import Entry
+from raftkv.replica.state import commands_of
 from raftkv.sharding.transactions.entries import DecideRound, PrepareRound
 from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 from raftkv.storage.interface import Write

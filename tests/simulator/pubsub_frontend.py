@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from raftkv.frontend.parts.pubsub.publishing import Publishing
-from raftkv.group.events import Event
+from raftkv.replica.events import Event
 from raftkv.runtime.logs import LIBRARY_LOGGER, MemberLogger
 from raftkv.runtime.member import Member
 from raftkv.settings import NodeSettings, RedisSettings, Settings

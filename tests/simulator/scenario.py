@@ -11,10 +11,10 @@ from random import Random
 
 import msgspec
 
-from raftkv.group.settings import GroupSettings, MoveLimits, SnapshotSettings
-from raftkv.group.system.sessions import SessionLimits
 from raftkv.machine.eviction import EvictionSettings
 from raftkv.raft.settings import RaftSettings
+from raftkv.replica.settings import GroupSettings, MoveLimits, SnapshotSettings
+from raftkv.replica.system.sessions import SessionLimits
 from raftkv.settings import FRAME_SLACK_BYTES
 
 

@@ -1,4 +1,4 @@
-"""Transaction clients whose commands may need no log entry (`group/speculation.py`).
+"""Transaction clients whose commands may need no log entry (`replica/speculation.py`).
 
 Their watches are provisional, and they call a script that usually only reads the counter. The linearizability checker
 gets each call as a GET or an INCR.

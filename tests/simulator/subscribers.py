@@ -19,7 +19,7 @@ from raftkv.commands.command import WRITE
 from raftkv.frontend.parts.pubsub.ordering import HELD_MS_MAX
 from raftkv.frontend.parts.pubsub.send_queue import KEPT_MS
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, PATTERN, Subscriptions
-from raftkv.group.events import Event, MessagesSkipped
+from raftkv.replica.events import Event, MessagesSkipped
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.clients import Clients, SpecialClients
 from tests.simulator.history import Operation, Outcome

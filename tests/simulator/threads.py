@@ -10,9 +10,9 @@ from functools import partial
 from random import Random
 from typing import NamedTuple
 
-from raftkv.group.parts.effects import Due, Effects
-from raftkv.group.snapshots.file_jobs import Job
 from raftkv.machine.declared.results import Then
+from raftkv.replica.parts.effects import Due, Effects
+from raftkv.replica.snapshots.file_jobs import Job
 from raftkv.runtime.disk_thread import Promises
 from raftkv.runtime.peers.links import LinkUser
 from raftkv.runtime.peers.liveness_thread import HeardLiveness

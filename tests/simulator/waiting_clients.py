@@ -21,7 +21,7 @@ from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
-from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
+from raftkv.replica.events import ClientServed, Event, WaitEnded, WaitLost
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.clients import Clients, SpecialClients
 from tests.simulator.history import Operation, Outcome, outcomes_of

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from raftkv.group.snapshots.slices import MACHINE, SYSTEM_MACHINE
+from raftkv.replica.snapshots.slices import MACHINE, SYSTEM_MACHINE
 from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import FrameEncoder
 from tests.redis_machine.casework import START_MS, MachineClient

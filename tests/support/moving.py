@@ -6,7 +6,7 @@ from random import Random
 from msgspec.structs import replace
 
 from raftkv.commands.replies import OK
-from raftkv.group.settings import MoveLimits
+from raftkv.replica.settings import MoveLimits
 from tests.support.cluster import Client, Cluster
 
 SPREAD = "RAFT.GROUP MOVE 0 2 SLOTS 8192 16383"

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from contextlib import ExitStack, closing
 
 from raftkv.commands.replies import OK, Error
-from raftkv.group.part_ticks import IDLE_INTERVAL_MS
+from raftkv.replica.part_ticks import IDLE_INTERVAL_MS
 from tests.support.cluster import Cluster
 from tests.support.redis_server import RespConnection
 

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from raftkv.group.proposer import Proposer
+from raftkv.replica.proposer import Proposer
 
 
 @contextmanager

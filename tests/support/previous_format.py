@@ -5,8 +5,8 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from raftkv.group.settings import group_settings
-from raftkv.group.system.formats import MINIMUM_FORMAT
+from raftkv.replica.settings import group_settings
+from raftkv.replica.system.formats import MINIMUM_FORMAT
 
 
 @contextmanager

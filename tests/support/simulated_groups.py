@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from raftkv.commands.command import Kind
 from raftkv.commands.slots import ALL_SLOTS
-from raftkv.group.events import ClientServed, WaitEnded
-from raftkv.group.settings import GroupSettings, MoveLimits
-from raftkv.group.system.sessions import SessionLimits
+from raftkv.replica.events import ClientServed, WaitEnded
+from raftkv.replica.settings import GroupSettings, MoveLimits
+from raftkv.replica.system.sessions import SessionLimits
 from raftkv.sharding.entries import BeginMove, groups_command
 from tests.simulation.directing import PATIENT, elect
 from tests.simulator.history import Operation

@@ -7,7 +7,7 @@ ENTRY_S = 0.05
 
 _PROGRAM = """
 import os, time
-from raftkv.group.applier import Applier
+from raftkv.replica.applier import Applier
 
 def apply_slowly(self, entry, apply=Applier._apply_entry):
     if os.path.exists(%r):

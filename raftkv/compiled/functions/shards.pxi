@@ -1,6 +1,6 @@
 """Divides commands among shards, and decodes the replies that have to be merged.
 
-The Python functions are in `commands/keys.py`, `group/request.py`, `redis/used_keys.py`, `sharding/partition.py` and
+The Python functions are in `commands/keys.py`, `replica/request.py`, `redis/used_keys.py`, `sharding/partition.py` and
 `wire/resp_values.py`.
 """
 

@@ -1,6 +1,6 @@
 """RAFT.NODE, RAFT.TRANSFER_LEADER and RAFT.TRIGGER_ELECTION: who belongs to the cluster, and who leads it.
 
-Changes of the members go to the leader, whichever member is asked (`group/parts/members.py`), and are answered when
+Changes of the members go to the leader, whichever member is asked (`replica/parts/members.py`), and are answered when
 they are committed. They name the state that is wanted, so repeating them is harmless.
 """
 
@@ -18,9 +18,9 @@ from raftkv.frontend.cluster_view import own_view, peers
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.raft.membership import Membership
+from raftkv.replica.request import INTERNAL, OwnResponder, Request
 
 command: Final = LocalSpecs("server", in_transaction="refused")
 

@@ -17,9 +17,9 @@ from raftkv.frontend.cluster_view import connected_replicas, host_and_port, lead
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs, timeout_ms_in
-from raftkv.group.request import INTERNAL, MATCHES, OwnResponder, Request
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.handlers.arguments import at_least, integer
+from raftkv.replica.request import INTERNAL, MATCHES, OwnResponder, Request
 from raftkv.wire.resp_encode import encode
 
 command: Final = LocalSpecs("server")

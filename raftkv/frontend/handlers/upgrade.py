@@ -1,4 +1,4 @@
-"""RAFT.UPGRADE FINALIZE. The leader of group 1 executes it (`group/parts/finalization.py`)."""
+"""RAFT.UPGRADE FINALIZE. The leader of group 1 executes it (`replica/parts/finalization.py`)."""
 
 from __future__ import annotations
 

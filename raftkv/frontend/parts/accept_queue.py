@@ -27,9 +27,9 @@ from typing import Final, NamedTuple, Protocol
 from raftkv.commands.failures import NOT_ADMITTED
 from raftkv.frontend.part import FrontendPart
 from raftkv.frontend.parts.statistics import Stats
-from raftkv.group.abandoned import SHED_AFTER_MS
 from raftkv.health.problems import OVERLOAD_S
 from raftkv.portable.polling import ARRIVED, BROKEN, EDGE_TRIGGERED, ENDING
+from raftkv.replica.abandoned import SHED_AFTER_MS
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import encode
 

@@ -15,8 +15,8 @@ from raftkv.commands.command import Command
 from raftkv.commands.effect_ids import DISCARDED_MAX
 from raftkv.commands.replies import Reply, printable
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
-from raftkv.group.events import MembersChanged
-from raftkv.group.replica import Replica
+from raftkv.replica.events import MembersChanged
+from raftkv.replica.replica import Replica
 from raftkv.runtime.audit import AuditTrail
 from raftkv.wire.resp_values import error_in
 

@@ -4,8 +4,8 @@ measures its memory, and imports numpy if a command has asked for it."""
 from __future__ import annotations
 
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
-from raftkv.group.events import SettingsChanged
 from raftkv.portable.numpy_import import OPTIONAL_NUMPY
+from raftkv.replica.events import SettingsChanged
 from raftkv.runtime.member import Member
 from raftkv.runtime.shared_settings import SharedSettings
 

@@ -10,12 +10,12 @@ from raftkv.commands.failures import Failure
 from raftkv.commands.replies import Encoded, Reply
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.peer_calls import PeerCalls
-from raftkv.group.request import INTERNAL, OwnResponder, Request
 from raftkv.machine.extensions import ViewTimer
 from raftkv.machine.internal_commands import READ_CATALOG
 from raftkv.net.event_loop import Resumable
 from raftkv.redis.engine.catalog import EMPTY_CATALOG, Catalog
 from raftkv.redis.extensions.procedure_memory import Lifetime, LocalKey, ProcedureMemory
+from raftkv.replica.request import INTERNAL, OwnResponder, Request
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.runtime.module_loader import ModuleLoader

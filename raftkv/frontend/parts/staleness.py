@@ -26,7 +26,7 @@ from raftkv.commands.failures import TOO_STALE
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error
 from raftkv.frontend.part import FrontendPart, PartClient
-from raftkv.group.read_index import ReadBarrier
+from raftkv.replica.read_index import ReadBarrier
 from raftkv.runtime.member import Member
 
 WANTED_MS: Final = 10_000

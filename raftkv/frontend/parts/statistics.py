@@ -71,7 +71,7 @@ class Stats(FrontendPart[PartClient]):
 
         self.commands_shed = 0
         self.shed_ms: int | None = None
-        """When a command was last shed (`group/parts/shedding.py`)."""
+        """When a command was last shed (`replica/parts/shedding.py`)."""
 
         self.commands_not_done = 0
         self.commands_unknown = 0

@@ -17,9 +17,9 @@ from typing import Final, Protocol, cast
 
 from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.tracking import TrackingClient
-from raftkv.group.events import UsersOutdated
 from raftkv.health.problems import STALLED_MS
 from raftkv.net.rate_limit import RateLimit
+from raftkv.replica.events import UsersOutdated
 from raftkv.runtime.member import Member
 
 UNREADY_MS: Final = 8000

@@ -42,12 +42,12 @@ from raftkv.commands.replies import Error, Push, Reply
 from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.pubsub.subscriptions import Subscriber
 from raftkv.frontend.parts.staleness import Staleness
-from raftkv.group.events import KeysChanged
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.tables import grown
 from raftkv.redis.engine.versions import SCRIPT_READS_SINCE
+from raftkv.replica.events import KeysChanged
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.wire.resp_encode import encode

@@ -1,7 +1,7 @@
 """Blocking commands of a declared machine: ``@write(wait_until=condition)``.
 
 The *condition* is a method that only reads, and takes some of the command's arguments. Clients with the same condition
-and arguments form one queue at the leader (`group/parts/blocking/queue.py`). The leader evaluates the condition once
+and arguments form one queue at the leader (`replica/parts/blocking/queue.py`). The leader evaluates the condition once
 per queue, and again after each entry that changes what it has read (`dependencies.py`). If it holds, the next entry
 names the first clients. Every member then evaluates it again for each of them, and executes the command only if it
 still holds.

@@ -1,4 +1,4 @@
-"""`then`: a durable effect returns the write that records its result. `group/effect_results.py` logs that write."""
+"""`then`: a durable effect returns the write that records its result. `replica/effect_results.py` logs that write."""
 
 from __future__ import annotations
 

@@ -9,5 +9,5 @@ trial.py          executes a write of a `Machine`, watches it, and rolls it back
 trap.py           finds the forbidden calls of a trial
 outside_data.py   finds and undoes a trial's changes outside of fields
 
-`group/write_trials.py` chooses the commands that the leader tries.
+`replica/write_trials.py` chooses the commands that the leader tries.
 """

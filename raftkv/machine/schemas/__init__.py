@@ -9,5 +9,5 @@ comparison.py    checks a type against its recorded shape
 codec.py         encodes values in their recorded shape, and decodes stored names
 
 `machine/declared/stored_form.py` applies them to a `Machine`, and `redis/extensions/schemas.py` to an extension.
-`group/system/schemas.py` decides what is recorded.
+`replica/system/schemas.py` decides what is recorded.
 """

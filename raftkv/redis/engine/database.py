@@ -135,7 +135,7 @@ class Keyspace:
     log_time_ms: running time of the last applied entry. It decides whether a key exists.
     clock_ms: running time now, for replies with a remaining time. It is never below `log_time_ms`.
     date_ahead_ms: date minus running time. It converts dates into running times and back, and rarely changes.
-    date_lag_ms: how far a date that is converted so lags behind the present (`group/log_time.py`).
+    date_lag_ms: how far a date that is converted so lags behind the present (`replica/log_time.py`).
     dates: the date of the last applied entry. It decides whether a key with an absolute deadline exists.
     is_scripting: whether a script is running that all members run, or would run if it wrote. Also true in the writes of
         extensions, and in the reads of a transaction that all members execute.
@@ -457,7 +457,7 @@ class Keyspace:
         """Return the reply to a command that raised an exception. Call this in the `except` block around that command.
 
         Raises `error` again if a read has raised it unexpectedly: the caller then replies an error
-        (`group/reads.py`). See also `Context.contain`.
+        (`replica/reads.py`). See also `Context.contain`.
         """
         if isinstance(error, Refused):
             if error.is_limit and self._runs_everywhere(argv):

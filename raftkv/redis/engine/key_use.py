@@ -11,7 +11,7 @@ old one.) The price is that two keys may share a place. Then the less used one l
 the other, and stays a little longer than it should. That costs less than half a point of the hit rate.
 
 CRC-32 is the same on all members. So they can tell each other which keys were read, as numbers
-(`group/parts/eviction.py`).
+(`replica/parts/eviction.py`).
 
 The table is not a part of the state. After a restart, it only knows what has happened since.
 """

@@ -49,7 +49,7 @@ script (`scripting/limits.py`)."""
 BATCH_COST_MAX: Final = 16_000_000
 """The most cost units of one read round, and of one log entry that cannot defer commands."""
 ENTRY_COST_MAX: Final = 250_000
-"""After this many cost units, the other commands of a log entry are deferred (`group/deferral.py`)."""
+"""After this many cost units, the other commands of a log entry are deferred (`replica/deferral.py`)."""
 
 NEW_BYTES_PER_UNIT: Final = 256
 """A command that may need new memory counts one cost unit for this many bytes. This limits memory, not time."""

@@ -1,7 +1,7 @@
 """Lets a member run without an active extension, as long as no key and no log entry needs it.
 
-Once no member loads the extension, the log deactivates it (`group/system/schemas.py`). Until then, placeholders for its
-commands stop the member, because it would otherwise skip a write that the others execute.
+Once no member loads the extension, the log deactivates it (`replica/system/schemas.py`). Until then, placeholders for
+its commands stop the member, because it would otherwise skip a write that the others execute.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 This file only says what a client wants: see `Wait`. The waiting itself is done elsewhere:
 
     frontend/parts/blocking/clients.py   the client's side: the time limit, CLIENT UNBLOCK, a closed connection
-    group/parts/blocking/queue.py        the leader knows who waits, and names clients in the entry that may serve them
-    redis/serving.py                    every member serves them while it executes that entry
+    replica/parts/blocking/queue.py      the leader knows who waits, and names clients in the entry that may serve them
+    redis/serving.py                     every member serves them while it executes that entry
 
 The handlers of these commands never wait. They run inside MULTI and scripts, and when an element is there already.
 Without an element they reply null.

@@ -1,6 +1,6 @@
 """The refusal of members that run a release before 0.16.0.
 
-A new leader activates the minimum level at once (`group/system/levels.py`), at which such members would exit. So they
+A new leader activates the minimum level at once (`replica/system/levels.py`), at which such members would exit. So they
 get no link, and Raft sees a partition. This member keeps running, because a forgotten process must not stop a cluster.
 
 Releases 0.7.0 to 0.15.0 have the protocol version of 0.16.0, so their handshake passes. But their `MachineOffer` names
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.system.formats import MINIMUM_FORMAT
+from raftkv.replica.system.formats import MINIMUM_FORMAT
 from raftkv.runtime.peers.failures import LinkRefused
 from raftkv.runtime.peers.links import Links
 from raftkv.wire.peer import PROTOCOL_VERSION_OLDEST, Hello, HelloReply, MachineOffer

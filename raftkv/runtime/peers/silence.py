@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftkv.group.parts.stalls import Stall
+from raftkv.replica.parts.stalls import Stall
 from raftkv.runtime.peers.links import Link, Links
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 

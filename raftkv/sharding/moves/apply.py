@@ -13,10 +13,10 @@ from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
-from raftkv.group.system.sessions import Sessions
 from raftkv.redis import sharing
 from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Keyspace
+from raftkv.replica.system.sessions import Sessions
 from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.entries import Arrive, Done, End, Fill, Give, Keep, Take
 from raftkv.sharding.table import GroupTable, Move, MoveEnd

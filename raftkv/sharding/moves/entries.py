@@ -21,8 +21,8 @@ from __future__ import annotations
 import msgspec
 
 from raftkv.commands.slots import DatabaseOwner
-from raftkv.group.system.sessions import SessionsPart
 from raftkv.redis.engine.catalog import CatalogEntries
+from raftkv.replica.system.sessions import SessionsPart
 from raftkv.sharding.moves.chunks import MoveChunk
 from raftkv.sharding.table import Arrival, Attempt, Given, Natural
 

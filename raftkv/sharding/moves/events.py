@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from raftkv.commands.slots import count_slots
-from raftkv.group.events import MoveChanged
+from raftkv.replica.events import MoveChanged
 from raftkv.sharding.table import GroupTable, Move
 
 

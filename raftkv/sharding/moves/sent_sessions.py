@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from raftkv.group.system.sessions import Session, SessionsPart
 from raftkv.redis.types.codec import ChunkSize
+from raftkv.replica.system.sessions import Session, SessionsPart
 
 _NUMBER_BYTES: Final = 16
 

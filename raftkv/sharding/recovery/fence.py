@@ -15,13 +15,13 @@ from functools import partial
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import FENCED, Failure
-from raftkv.group.deferral import give_replies
-from raftkv.group.events import GroupDamaged, WaitEnded
-from raftkv.group.forwarding.remote_replies import RemoteResponder
-from raftkv.group.part import Part
-from raftkv.group.read_index import read_index_request
-from raftkv.group.replica import Replica
-from raftkv.group.request import Request
+from raftkv.replica.deferral import give_replies
+from raftkv.replica.events import GroupDamaged, WaitEnded
+from raftkv.replica.forwarding.remote_replies import RemoteResponder
+from raftkv.replica.part import Part
+from raftkv.replica.read_index import read_index_request
+from raftkv.replica.replica import Replica
+from raftkv.replica.request import Request
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import shard_state
 from raftkv.wire.peer import Forward

@@ -12,7 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.replies import Reply
-from raftkv.group.request import Request, names_of
 from raftkv.machine.envelope import (
     ENVELOPE_NAMES,
     ONLY_TRANSACTIONS,
@@ -25,6 +24,7 @@ from raftkv.machine.envelope import (
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.engine.script_store import ScriptStore
 from raftkv.redis.scripting.host import sha_of
+from raftkv.replica.request import Request, names_of
 from raftkv.wire.resp_values import elements_of, is_array
 
 BY_SHA: Final = {b"evalsha": b"EVAL", b"evalsha_ro": b"EVAL_RO"}

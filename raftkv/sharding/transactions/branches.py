@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.commands.slots import DatabaseOwner
-from raftkv.group.system.stored_replies import unpack
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.internal_commands import COPY_KEYS, CommandNeeds, KeyNeed, WatchStamp
 from raftkv.redis.copies.needs import by_stream, needs_of
 from raftkv.redis.engine.locks import KeySet, Locks
+from raftkv.replica.system.stored_replies import unpack
 from raftkv.sharding.merging import merge, merge_streams
 from raftkv.sharding.partition import Place, partition, split
 from raftkv.sharding.placement import Placement

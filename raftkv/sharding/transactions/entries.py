@@ -25,7 +25,7 @@ counter, and a round names its value from before `PrepareRound`. Such a `Resolve
 and a decision with a lower one is refused. So nobody has to remember aborted rounds.
 
 **Exactly once.** A batch is a forwarded write whose place in the log its `Verdict` takes. After a failover, its member
-sends it again unless an entry names it (`group/forwarding/forwarder.py`).
+sends it again unless an entry names it (`replica/forwarding/forwarder.py`).
 """
 
 from __future__ import annotations

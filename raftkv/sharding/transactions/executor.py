@@ -17,8 +17,6 @@ from msgspec.structs import replace
 from raftkv.commands.command import WRITE
 from raftkv.commands.refusals import Refused, too_large_to_copy
 from raftkv.commands.replies import Reply
-from raftkv.group.part import ReplicaContext
-from raftkv.group.system.stored_replies import is_longer, pack
 from raftkv.machine.envelope import Envelope, client_commands, decode_envelope, effects_command, unwrap
 from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import decode_needs, exec_command
@@ -28,6 +26,8 @@ from raftkv.redis.copies.scratch import Scratch
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, TRANSACTION_TOO_LONG
 from raftkv.redis.sharing import Libraries, libraries_of
 from raftkv.redis.used_keys import CommandKeys
+from raftkv.replica.part import ReplicaContext
+from raftkv.replica.system.stored_replies import is_longer, pack
 from raftkv.sharding.state import keyspace_of
 from raftkv.sharding.transactions.entries import AGAIN, Refusals
 from raftkv.sharding.transactions.limits import copy_bytes_max

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftkv.group.part import ReplicaContext, Tick
 from raftkv.redis.copies.copying import COPY_BYTES_MAX
+from raftkv.replica.part import ReplicaContext, Tick
 
 
 def together_ms_max(group: ReplicaContext) -> int:

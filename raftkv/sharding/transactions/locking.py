@@ -19,15 +19,15 @@ from raftkv.commands.command import WRITE
 from raftkv.commands.failures import LEADERSHIP_LOST, LOCK_TIMED_OUT, LOCKED
 from raftkv.commands.replies import Error
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
-from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.forwarding.receiver import is_sent_again
-from raftkv.group.forwarding.remote_replies import RemoteResponder
-from raftkv.group.part import Applied, Part, ReplicaContext, Tick
-from raftkv.group.proposer import Proposer
-from raftkv.group.request import Request, apart, by_age
 from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.raft.state import Role
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, Locks
+from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
+from raftkv.replica.forwarding.receiver import is_sent_again
+from raftkv.replica.forwarding.remote_replies import RemoteResponder
+from raftkv.replica.part import Applied, Part, ReplicaContext, Tick
+from raftkv.replica.proposer import Proposer
+from raftkv.replica.request import Request, apart, by_age
 from raftkv.sharding.entries import change_with_branch, prepare_in
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import Move

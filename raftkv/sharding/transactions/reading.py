@@ -11,9 +11,9 @@ import msgspec
 from raftkv.commands.command import READ
 from raftkv.commands.failures import OUTDATED
 from raftkv.commands.replies import Reply
-from raftkv.group.part import Tick
-from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.internal_commands import exec_command, last_change_command
+from raftkv.replica.part import Tick
+from raftkv.replica.request import INTERNAL, Request
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.limits import vote_ms_max

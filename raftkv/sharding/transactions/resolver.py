@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Final
 
 from raftkv.commands.replies import Reply
-from raftkv.group.part import Part, ReplicaContext, Tick
 from raftkv.raft.state import Role
+from raftkv.replica.part import Part, ReplicaContext, Tick
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import shard_state

@@ -25,15 +25,15 @@ import msgspec
 from msgspec.structs import replace
 
 from raftkv.commands.replies import Reply
-from raftkv.group.deferral import give_replies
-from raftkv.group.forwarding.leader_sync import LeaderSyncSender
-from raftkv.group.forwarding.receiver import is_sent_again
-from raftkv.group.part import Part, Tick
-from raftkv.group.proposer import Proposer
-from raftkv.group.request import Request
 from raftkv.raft.state import Role
 from raftkv.redis.copies.copying import KeyCopy
 from raftkv.redis.engine.locks import union
+from raftkv.replica.deferral import give_replies
+from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
+from raftkv.replica.forwarding.receiver import is_sent_again
+from raftkv.replica.part import Part, Tick
+from raftkv.replica.proposer import Proposer
+from raftkv.replica.request import Request
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_in, groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, StepResponder, run_plan, step_of, system_request

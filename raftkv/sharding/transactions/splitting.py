@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from raftkv.commands.command import READ, WRITE
 from raftkv.commands.failures import GROUP_SILENT, OUTDATED, REPLY_TOO_LARGE, Certainty, Failure
 from raftkv.commands.replies import NULL_ARRAY, Error, Reply
-from raftkv.group.deferral import give_replies
-from raftkv.group.request import INTERNAL, NOBODY, Request, names_of
 from raftkv.machine.envelope import decode_envelope, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.redis.types.module.value import MODULE
 from raftkv.redis.used_keys import CommandKeys
+from raftkv.replica.deferral import give_replies
+from raftkv.replica.request import INTERNAL, NOBODY, Request, names_of
 from raftkv.sharding.partition import split
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, step_of
 from raftkv.sharding.state import keyspace_of

@@ -10,9 +10,9 @@ import msgspec
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import COMMIT_REPLY_LOST, decode_error, may_have_run
 from raftkv.commands.replies import Reply
-from raftkv.group.part import Tick
 from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, union
+from raftkv.replica.part import Tick
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, system_request

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import count
 from math import inf
 
-from raftkv.group.log_time import ROUNDING_MS
+from raftkv.replica.log_time import ROUNDING_MS
 from tests.faults.connection import failed
 
 TTL_MS = 200

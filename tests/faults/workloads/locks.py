@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
-from raftkv.group.log_time import ROUNDING_MS
+from raftkv.replica.log_time import ROUNDING_MS
 from tests.faults.workloads.base import Workload
 
 TTLS_MS = (500, 2000, 6000, 8000)

@@ -5,7 +5,7 @@ all groups or none   A transaction is decided while all its other groups have it
                      No group commits it before, and its note goes only when all have.
 stored effects       When a transaction is decided, each group has the effects of its commands on copies.
 whole at any moment  The moments of these entries have the same order. So logs that are cut at one moment have each
-                     transaction whole, or not at all (`group/moments.py`).
+                     transaction whole, or not at all (`replica/moments.py`).
 locked keys          A locked key does not change. It may expire only in an unbatched transaction, if not watched.
 own locks            A group has locks only in a spread database, and only in its own slots.
 nothing left         In the end, there is no lock, prepared branch or note. A group that is removed has none.
@@ -17,13 +17,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from raftkv.commands.keys import hash_slot
-from raftkv.group.state import commands_of
 from raftkv.machine.interface import ReadContext
 from raftkv.machine.internal_commands import GROUPS, ON_COPIES
 from raftkv.raft.messages import Entry
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import EVERYTHING
 from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.replica.state import commands_of
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import Change, decode_change
 from raftkv.sharding.replica import ShardedReplica

@@ -4,7 +4,7 @@ This rule is raftkv's own; the paper has no such sentence. The bound is generous
 travel to that leader, wait there, and do all of this a second time. While a leader is busy, clients wait, and so do
 those of a leader while it has no quorum without a busy voter. They also wait while only its liveness heartbeats arrive,
 because their member cannot tell these two cases apart. After that, and after a pause of their own member, they may wait
-for CALM_MS more (`group/timeouts.py`).
+for CALM_MS more (`replica/timeouts.py`).
 
 With several groups, each part of a pipeline has this time. A member does not know whether the leader of another group
 is busy, so it waits as long as a leader may be.
@@ -12,7 +12,7 @@ is busy, so it waits as long as a leader may be.
 
 from __future__ import annotations
 
-from raftkv.group.timeouts import CALM_MS, STALL_MS_MIN
+from raftkv.replica.timeouts import CALM_MS, STALL_MS_MIN
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember
 

@@ -15,8 +15,8 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.commands.shares import Share
-from raftkv.group.log_time import ROUNDING_MS
 from raftkv.machine.interface import ReadContext
+from raftkv.replica.log_time import ROUNDING_MS
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.sharding.state import keyspace_of
 from raftkv.storage.interface import Write

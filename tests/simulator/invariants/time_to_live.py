@@ -1,6 +1,6 @@
 """A time to live lasts at least its length from the moment when the client sent the command, and hardly longer.
 
-This rule is raftkv's own (`group/log_time.py`); the paper has no such sentence. A key that an entry sets expires with
+This rule is raftkv's own (`replica/log_time.py`); the paper has no such sentence. A key that an entry sets expires with
 the first entry whose running time is later by the time to live. So we compare each committed entry with all earlier
 ones, by the simulator's true time. That covers every key, field, session and deadline, with every time to live.
 
@@ -15,9 +15,9 @@ from __future__ import annotations
 
 from math import inf
 
-from raftkv.group.log_time import ROUNDING_MS
-from raftkv.group.state import commands_of
 from raftkv.machine.interface import Batch
+from raftkv.replica.log_time import ROUNDING_MS
+from raftkv.replica.state import commands_of
 from raftkv.storage.interface import Write
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from raftkv.archive.merging import GroupSnapshot, merge
 from raftkv.commands.command import WRITE
-from raftkv.group.snapshots.slices import MACHINE
 from raftkv.machine.interface import ReadContext
 from raftkv.redis.machine import RedisMachine
+from raftkv.replica.snapshots.slices import MACHINE
 from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import groups_in, transactions_in
 from raftkv.wire.resp_encode import encode

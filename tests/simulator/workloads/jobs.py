@@ -12,7 +12,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import WRITE
-from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
+from raftkv.replica.events import ClientServed, Event, WaitEnded, WaitLost
 from tests.simulator.history import Outcome
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import Steps, Testbed, Workload, parse_line

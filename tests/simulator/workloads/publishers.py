@@ -16,9 +16,9 @@ from itertools import count
 from typing import Final
 
 from raftkv.commands.command import WRITE
-from raftkv.group.events import Event, Published
 from raftkv.machine.subscribers import NameKind
 from raftkv.redis.engine.versions import SUBSCRIBER_COUNTS_SINCE
+from raftkv.replica.events import Event, Published
 from tests.simulator.history import Outcome
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import Steps, Testbed, Workload

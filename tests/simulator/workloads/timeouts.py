@@ -14,7 +14,7 @@ from typing import Final
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.replies import Error
-from raftkv.group.events import ClientServed, Event, WaitEnded, WaitLost
+from raftkv.replica.events import ClientServed, Event, WaitEnded, WaitLost
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import Steps, Testbed, Workload, parse_line
 

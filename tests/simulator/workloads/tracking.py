@@ -8,7 +8,7 @@ The simulator has no front end. Like `frontend/parts/tracking.py`, a client note
 from __future__ import annotations
 
 from raftkv.commands.command import READ, WRITE
-from raftkv.group.events import Event, KeysChanged
+from raftkv.replica.events import Event, KeysChanged
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import Steps, Testbed, Workload, mset
 

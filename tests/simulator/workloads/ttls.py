@@ -13,7 +13,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from raftkv.commands.command import READ, WRITE
-from raftkv.group.log_time import ROUNDING_MS
+from raftkv.replica.log_time import ROUNDING_MS
 from raftkv.sharding.state import keyspace_of
 from tests.simulator.history import Outcome
 from tests.simulator.member import SimulatedMember

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.commands.command import Kind
-from raftkv.group.system.formats import MINIMUM_FORMAT, NEWEST_FORMAT
+from raftkv.replica.system.formats import MINIMUM_FORMAT, NEWEST_FORMAT
 from raftkv.settings import FIRST_GROUP
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import POLL_MS, Steps, Testbed, Workload

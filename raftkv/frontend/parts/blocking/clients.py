@@ -14,8 +14,8 @@ for it (`sharding/wait_timeouts.py`).
 
 **A member that cannot serve them** withdraws its blocked clients in the same way, and then disconnects them. Libraries
 then connect to another member, and wait there. That applies to a member that stops, to one whose disk is so full or
-stalled that the others commit without it (`group/parts/lagging.py`), and to one that stays behind
-(`group/parts/backlog.py`). At the beginning of a stop, they are *held* instead: connected, and without a reply
+stalled that the others commit without it (`replica/parts/lagging.py`), and to one that stays behind
+(`replica/parts/backlog.py`). At the beginning of a stop, they are *held* instead: connected, and without a reply
 (`server/clean_stop.py`).
 """
 
@@ -36,12 +36,12 @@ from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.part import EventHandlers, FrontendPart
 from raftkv.frontend.parts.blocking.put_backs import PutBacks
 from raftkv.frontend.parts.blocking.repeated_reads import RepeatedReads
-from raftkv.group.events import ClientServed, KeysChanged, WaitEnded, WaitLost
-from raftkv.group.request import INTERNAL, ErrorResponder, Request
 from raftkv.health.problems import STALLED_MS
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.net.rate_limit import RateLimit
+from raftkv.replica.events import ClientServed, KeysChanged, WaitEnded, WaitLost
+from raftkv.replica.request import INTERNAL, ErrorResponder, Request
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
 from raftkv.wire.limits import command_bytes

@@ -2,7 +2,7 @@
 
 Messages come in *streams*: one from each member, and one from the log, for what the state machine publishes. Each
 stream is in order, but a connection that alternates between PUBLISH and a script uses two. So a frame names the last
-entry that precedes it, and an entry names the messages that precede it (`group/message_order.py`). What arrives too
+entry that precedes it, and an entry names the messages that precede it (`replica/message_order.py`). What arrives too
 early is held, together with the rest of its stream.
 
 If that takes too long, the subscribers are disconnected. What arrives afterwards, and was awaited, is older than every

@@ -40,8 +40,8 @@ from raftkv.frontend.parts.pubsub.subscriptions import (
     Subscriptions,
     send_to,
 )
-from raftkv.group.events import MembersChanged, MessagesSkipped, PeerConnected, Published, RoleChanged
 from raftkv.machine.interface import StreamPosition
+from raftkv.replica.events import MembersChanged, MessagesSkipped, PeerConnected, Published, RoleChanged
 from raftkv.runtime.member import Member
 
 COPIES_PER_PASS: Final = 5000

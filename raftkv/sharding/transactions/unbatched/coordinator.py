@@ -25,9 +25,9 @@ from raftkv.commands.failures import (
 )
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
-from raftkv.group.request import INTERNAL, Request
 from raftkv.machine.envelope import Envelope
 from raftkv.machine.internal_commands import last_change_command
+from raftkv.replica.request import INTERNAL, Request
 from raftkv.sharding.entries import groups_command, is_change
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan
 from raftkv.sharding.transactions.entries import Abort, Commit

@@ -131,9 +131,9 @@ def hold_saves(path):
 
 
 def disturb_direct_keys(how):
-    from raftkv.group.snapshots.manager import Snapshots
-    from raftkv.group.snapshots.taker import SnapshotTaker
     from raftkv.migration.direct import StoreKeys
+    from raftkv.replica.snapshots.manager import Snapshots
+    from raftkv.replica.snapshots.taker import SnapshotTaker
 
     def remember(self, *arguments):
         made.append(self)

@@ -1,0 +1,26 @@
+"""One member's replica of its shard: consensus, state machine and log, without sockets, clocks or awaits.
+
+Begin with `replica.py`, whose turn calls the rest. Other packages use it, with `request.py`, `events.py`, `status.py`
+and `views.py`.
+
+    admission.py       refuses commands that must not enter the log
+    proposer.py        turns writes into entries, at the time that `pace.py` chooses
+    applier.py         applies committed entries to `state.py`, and replies
+    reads.py           linearizable reads
+    retries.py         repeats requests that were not executed. `timeouts.py` gives them up
+    hooks.py           where `sharding/` attaches
+
+    forwarding/        how a follower has the leader execute commands
+    system/            raftkv's own replicated state: sessions, users, settings, versions
+    snapshots/         taking, sending and receiving snapshots
+    changes/           detects user code that gives an entry another result
+    parts/             the capabilities that a replica could do without (`part.py`)
+"""
+
+from __future__ import annotations
+
+from raftkv.replica.replica import Replica, Turn
+from raftkv.replica.request import Responder
+from raftkv.replica.settings import GroupSettings
+
+__all__ = ["GroupSettings", "Replica", "Responder", "Turn"]

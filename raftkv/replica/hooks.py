@@ -1,0 +1,59 @@
+"""The hooks by which `sharding/` joins a running group (`ReplicaContext.attach`). A single group has none.
+
+The third hook adds to the replicated state: `system/extension.py`.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from raftkv.commands.replies import Error, Reply
+from raftkv.machine.interface import Batch, Context
+from raftkv.replica.request import Request
+
+
+class OwnerCheck(Protocol):
+    """Judges by this member's state."""
+
+    def check_writes(self, requests: list[Request]) -> None:
+        """Take out of `requests` what is not for this group, or has to wait for a lock. They go on later."""
+
+    def check_reads(self, requests: list[Request]) -> None:
+        """The same for reads that are about to be answered."""
+
+    def is_here(self, argv: list[bytes], database: int) -> bool:
+        """Whether this group has the keys of a command, and may execute it."""
+
+    def has_part_of(self, database: int) -> bool:
+        """Whether this group has a database, or some of its slots."""
+
+    def is_foreign_script(self, argv: list[bytes], database: int) -> bool:
+        """Whether a command is a script that one other group runs."""
+
+    def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
+        """Why no group may execute a command, as far as this member knows. None: one may."""
+
+
+class OtherGroups(Protocol):
+    """What the group hands over, and reports, when there are others."""
+
+    def requeue(self, request: Request) -> None:
+        """Find the group for a request of this member again (`retries.py`)."""
+
+    def wait_again(self, ticket: int, database: int, command: list[bytes]) -> None:
+        """The same for a blocked client that was not served."""
+
+    def take_older_than(self, since_ms: int) -> list[Request]:
+        """Take the queued requests that arrived before `since_ms`."""
+
+    def on_entry(self, batch: Batch, context: Context, replies: list[Reply]) -> None:
+        """An entry with commands was applied."""
+
+    def prepared_commands(self, commands: list[list[bytes]]) -> list[list[bytes]]:
+        """Return the commands of the cross-shard transactions that these commands prepare."""
+
+    def before_leader_sync(self, member: int) -> int:
+        """Send a member of another group what it needs first. Return `LeaderSync.kept_after`."""
+
+    def before_snapshot(self) -> None:
+        """This member begins a snapshot of its present state."""

@@ -1,0 +1,74 @@
+"""Reads without commands: a request for the read index, and a barrier that waits until it is applied."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from raftkv.commands.command import READ
+from raftkv.commands.failures import Failure
+from raftkv.commands.replies import Reply
+from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.replica.request import INTERNAL, OwnResponder, Request
+
+
+def read_index_request(
+    on_index: Callable[[int | None], None],
+    on_failure: Callable[[Failure], object],
+    *,
+    remote: bool = False,
+    readonly: bool = False,
+) -> Request:
+    """`on_index` gets the leader's answer, or None if this member is the confirmed leader and has applied the index.
+
+    remote, readonly: see `Responder`.
+    """
+    return Request(READ, [], IN_DATABASE_0, 0, _IndexResponder(on_index, on_failure, remote, readonly), INTERNAL)
+
+
+@dataclass(eq=False)
+class _IndexResponder(OwnResponder):
+    on_index: Callable[[int | None], None]
+    on_failure: Callable[[Failure], object]
+    remote: bool = False
+    readonly: bool = False
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self.on_index(None)
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.on_index(int(replies[0]))
+
+    def on_failed(self, error: Failure) -> None:
+        self.on_failure(error)
+
+
+class ReadBarrier(OwnResponder):
+    """A test of whether this member has applied every write that was acknowledged before the barrier was created.
+
+    It decides that for every copy of the data: tools ask by RAFT.STALENESS, and the member's own copies wait in
+    `runtime/current_snapshot.py`. It needs a quorum, but no log entry, so it passes while the disks hang or are full.
+
+    applied: returns the last entry that this member has applied.
+    """
+
+    readonly = True
+
+    def __init__(self, submit: Callable[[Request], object], applied: Callable[[], int]) -> None:
+        self.index: int | None = None
+        self.has_failed = False
+        self._applied = applied
+        submit(Request(READ, [], IN_DATABASE_0, 0, self, INTERNAL))
+
+    @property
+    def is_passed(self) -> bool:
+        return self.index is not None and self._applied() >= self.index
+
+    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
+        self.index = self._applied()
+
+    def on_encoded(self, replies: Sequence[bytes]) -> None:
+        self.index = int(replies[0])
+
+    def on_failed(self, error: Failure) -> None:
+        self.has_failed = True

@@ -1,3 +1,0 @@
-"""Tests of `raftkv/group`."""
-
-from __future__ import annotations

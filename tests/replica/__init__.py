@@ -1,0 +1,3 @@
+"""Tests of `raftkv/replica`."""
+
+from __future__ import annotations
