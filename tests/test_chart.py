@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from raftkv import config
-from raftkv.runtime.joining import peer_address
-from raftkv.runtime.peer_addresses import listens_elsewhere
+from raftkv.runtime.joining.joining import peer_address
+from raftkv.runtime.joining.peer_addresses import listens_elsewhere
 from raftkv.settings import AUTO_ID, DEFAULTS
 from tests.support.charts import CHART, write_parent_chart
 from tests.support.server_programs import helm_program

@@ -13,7 +13,7 @@ import pytest
 
 from raftkv import config
 from raftkv.cli.main import EXIT_INPUT, EXIT_UNAVAILABLE
-from raftkv.runtime.peer_addresses import listens_elsewhere
+from raftkv.runtime.joining.peer_addresses import listens_elsewhere
 from raftkv.server.clean_stop import DRAIN_MS_MAX
 from raftkv.settings import WILDCARD_HOSTS
 from raftkv.web.loading import READY_EXCEPT_SCRIPT

@@ -1,4 +1,4 @@
-"""The child process of a save and of ``redis-cli --rdb`` (`runtime/rdb_export.py`). It leaves out the rest of the
+"""The child process of a save and of ``redis-cli --rdb`` (`runtime/saves/rdb_export.py`). It leaves out the rest of the
 command line, which costs time and memory.
 
 It reads a snapshot from its standard input, and writes an RDB file to its standard output. Each line of its standard

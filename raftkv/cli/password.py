@@ -14,7 +14,7 @@ import typer
 
 from raftkv.datadir.data_directory import has_data
 from raftkv.errors import InvalidRequest
-from raftkv.runtime.passwords import hashed
+from raftkv.runtime.security.passwords import hashed
 from raftkv.runtime.shared_settings import NEW_PASSWORD_FILE, NO_PASSWORD
 from raftkv.storage.files import Files
 

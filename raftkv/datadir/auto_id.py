@@ -11,7 +11,7 @@
 6. Only an empty directory begins a group other than 1. It keeps its number from then on, because the list of groups
    may have it.
 
-`runtime/auto_joining.py` asks the cluster.
+`runtime/joining/auto_joining.py` asks the cluster.
 """
 
 from __future__ import annotations

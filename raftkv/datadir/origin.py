@@ -33,10 +33,10 @@ class ClusterOrigin(msgspec.Struct, frozen=True):
     members: dict[int, str]
     name: str = ""
     began_empty: int | None = None
-    """Id of the member that came here with an empty directory when the cluster already existed (`runtime/joining.py`).
-    If this member was one of the first members and has lost its data, it gets no vote from being a first member.
-    Otherwise the only founder of a cluster that has grown would elect itself, and would acknowledge writes that no
-    other member has."""
+    """Id of the member that came here with an empty directory when the cluster already existed
+    (`runtime/joining/joining.py`). If this member was one of the first members and has lost its data, it gets no vote
+    from being a first member. Otherwise the only founder of a cluster that has grown would elect itself, and would
+    acknowledge writes that no other member has."""
 
     history: str = ""
     """`SystemState.history` in hex, for the time when log and snapshots cannot be read. Only with `node.id = auto`."""
@@ -46,8 +46,8 @@ class ClusterOrigin(msgspec.Struct, frozen=True):
     """In another group than 1, all other fields are about this group, and this is the `cluster_id` of group 1."""
 
     is_unlisted: bool = False
-    """This member begins its group, and does not know yet whether the cluster's list has it (`runtime/joining.py`).
-    The mark goes when the log is there, so a member with the mark has never voted."""
+    """This member begins its group, and does not know yet whether the cluster's list has it
+    (`runtime/joining/joining.py`). The mark goes when the log is there, so a member with the mark has never voted."""
 
 
 _ABOUT_GROUPS = ("group", "first_cluster_id", "is_unlisted")

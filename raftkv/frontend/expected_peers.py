@@ -10,8 +10,8 @@ from typing import Final
 import trio
 
 from raftkv.frontend.frontend import Frontend
-from raftkv.runtime.join_addresses import count_hosts, resolve
-from raftkv.runtime.joining import addresses_in
+from raftkv.runtime.joining.join_addresses import count_hosts, resolve
+from raftkv.runtime.joining.joining import addresses_in
 
 LOOK_S: Final = 5.0
 """How often the only voter of a shard looks up the names in `cluster.join`."""

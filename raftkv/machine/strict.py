@@ -64,7 +64,7 @@ _BUILTINS: Final[dict[tuple[str, str], str]] = {
 
 _LOCAL_WORK: Final = (
     "raftkv.machine.meter",
-    "raftkv.runtime.logs",
+    "raftkv.runtime.reporting.logs",
     "raftkv.redis.extensions.views.",
 )
 DATES: Final = ("now", "utcnow", "today")

@@ -47,7 +47,8 @@ class ReadBarrier(OwnResponder):
     """A test of whether this member has applied every write that was acknowledged before the barrier was created.
 
     It decides that for every copy of the data: tools ask by RAFT.STALENESS, and the member's own copies wait in
-    `runtime/current_snapshot.py`. It needs a quorum, but no log entry, so it passes while the disks hang or are full.
+    `runtime/saves/current_snapshot.py`. It needs a quorum, but no log entry, so it passes while the disks hang or are
+    full.
 
     applied: returns the last entry that this member has applied.
     """

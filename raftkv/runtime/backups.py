@@ -26,7 +26,7 @@ from raftkv.raft.messages import Entry
 from raftkv.replica.state import date_of
 from raftkv.replica.system.state import history_in
 from raftkv.runtime import clock
-from raftkv.runtime.disk_watch import DiskWatch
+from raftkv.runtime.disk.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
 from raftkv.runtime.threads import in_thread
 from raftkv.settings import FIRST_GROUP, NO_ENCRYPTION, BackupSettings, milliseconds

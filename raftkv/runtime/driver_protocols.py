@@ -8,7 +8,7 @@ from typing import Protocol
 
 from raftkv.replica.events import Event
 from raftkv.replica.snapshots.file_jobs import Job
-from raftkv.runtime.disk_thread import Promises
+from raftkv.runtime.disk.disk_thread import Promises
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.storage.interface import Write
 from raftkv.wire.peer import PeerMessage

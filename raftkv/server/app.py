@@ -30,10 +30,10 @@ from raftkv.errors import ConfigError, Fatal, Unavailable
 from raftkv.net.event_loop import EventLoop
 from raftkv.portable.polling import trio_epoll_fd
 from raftkv.portable.resources import raise_open_files_limit
-from raftkv.runtime.logs import finish_log, open_log
+from raftkv.runtime.effects.user_tasks import has_detached_tasks
 from raftkv.runtime.memory import PROGRAM
-from raftkv.runtime.transition_timeout import allow_interruptions
-from raftkv.runtime.user_tasks import has_detached_tasks
+from raftkv.runtime.reporting.logs import finish_log, open_log
+from raftkv.runtime.user_code.transition_timeout import allow_interruptions
 from raftkv.server.child_signals import resetting_signals_in_children
 from raftkv.server.collector import Collector
 from raftkv.server.embed import run_server

@@ -25,7 +25,7 @@ from raftkv.errors import NotVoter
 from raftkv.frontend.calls import Calls
 from raftkv.frontend.frontend import Frontend
 from raftkv.runtime.driver import TICK_INTERVAL_MS
-from raftkv.runtime.effect_runner import EffectRunner
+from raftkv.runtime.effects.effect_runner import EffectRunner
 
 WORKERS_MS: Final = 500
 IN_FLIGHT_MS: Final = 3000

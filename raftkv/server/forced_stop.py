@@ -17,8 +17,8 @@ from typing import Any, Final
 
 import trio
 
-from raftkv.runtime.logs import finish_log
-from raftkv.runtime.watchdog import stack_of, stuck_entry
+from raftkv.runtime.reporting.logs import finish_log
+from raftkv.runtime.user_code.watchdog import stack_of, stuck_entry
 from raftkv.server.incarnation import Incarnation
 from raftkv.settings import Settings
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftkv.datadir.redis_files.cleanup import clear_recorded_files
 from raftkv.runtime.member import Member
 from raftkv.runtime.peers.identity import MemberIdentity
-from raftkv.runtime.saves import DumpFile
+from raftkv.runtime.saves.saves import DumpFile
 from raftkv.server.last_snapshot import AtStop
 from raftkv.storage.files import Files
 from raftkv.storage.log_scan import LogReplay

@@ -11,7 +11,7 @@ from typing import Any
 
 from raftkv import config
 from raftkv.errors import ConfigError
-from raftkv.runtime.certificates import make_contexts
+from raftkv.runtime.security.certificates import make_contexts
 from raftkv.runtime.threads import in_thread
 from raftkv.settings import BY_NAME, SETTINGS, Settings
 

@@ -1,8 +1,8 @@
 """Reads files on disk again that nobody reads otherwise. So damage is found while the other members are still sound.
 
 `check_log` and `check_snapshots` are iterators. Each step reads about STEP_BYTES and yields how many bytes it has read.
-The caller rests between the steps (`runtime/scrub.py`). A batch of the log or a slice of a snapshot that is larger than
-STEP_BYTES is read in one step.
+The caller rests between the steps (`runtime/disk/scrub.py`). A batch of the log or a slice of a snapshot that is larger
+than STEP_BYTES is read in one step.
 
 They open the files themselves and take no lock, so the log may be written and compacted at the same time. A file that
 was removed meanwhile is skipped.

@@ -13,7 +13,7 @@ from raftkv.machine.declared.giving_up import EffectLimits, FailedAttempts
 from raftkv.machine.declared.results import ThenWatch, write_in
 from raftkv.machine.effect_copies import with_own_arguments
 from raftkv.machine.interface import Effect, StateMachine
-from raftkv.runtime.user_tasks import raise_interruptions, run_alone
+from raftkv.runtime.effects.user_tasks import raise_interruptions, run_alone
 from raftkv.settings import EffectSettings
 
 _log: Final = logging.getLogger("raftkv.machine")

@@ -21,8 +21,8 @@ from raftkv.cli.kubernetes import pod as pods
 from raftkv.client.status import read_status
 from raftkv.datadir import data_directory
 from raftkv.errors import InvalidRequest, NotDone
-from raftkv.runtime.certificates import make_contexts
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.reporting.logs import library_log
+from raftkv.runtime.security.certificates import make_contexts
 from raftkv.storage.files import Files
 from tests.support.receiver import Receiver
 

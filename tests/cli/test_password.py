@@ -10,7 +10,7 @@ from raftkv.cli import password
 from raftkv.cli.commands import app
 from raftkv.datadir import origin
 from raftkv.errors import InvalidRequest
-from raftkv.runtime.passwords import fits
+from raftkv.runtime.security.passwords import fits
 from raftkv.storage.files import Files
 from tests.support.command_line import CliRunner
 

@@ -7,7 +7,7 @@ import pytest
 from raftkv.datadir.redis_files.cleanup import clear_recorded_files, set_aside
 from raftkv.datadir.redis_files.record import RECORD, checksum_of, load_record, store_record
 from raftkv.datadir.redis_files.rules import FileRecord, FoundFile, decide
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.storage.files import Files
 
 DIRECTORY, AOF = FoundFile("appendonlydir", "d", True), FoundFile("appendonly.aof", "a", True)

@@ -12,7 +12,7 @@ from raftkv.errors import CommandError
 from raftkv.redis.engine import catalog, database
 from raftkv.redis.extensions.views import keeper
 from raftkv.redis.machine import RedisMachine
-from raftkv.runtime.module_loader import ModuleLoader
+from raftkv.runtime.user_code.module_loader import ModuleLoader
 from raftkv.testing import Harness
 from raftkv.web.readiness import why_unready
 from tests.support.views import STEERED, steered, use_shortest_slices, views_at

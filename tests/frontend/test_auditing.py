@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.runtime.audit import QUEUE_MAX, AuditTrail
+from raftkv.runtime.security.audit import QUEUE_MAX, AuditTrail
 from tests.support.cluster import Cluster, Log
 
 

@@ -12,7 +12,7 @@ from raftkv.frontend.handlers.config_names import NAMES
 from raftkv.frontend.handlers.config_values import BadValue, memory_size
 from raftkv.frontend.parts.latency import Latency
 from raftkv.replica.replica import Replica
-from raftkv.runtime import logs
+from raftkv.runtime.reporting import logs
 from raftkv.settings import SETTINGS, LogSettings
 from tests.support.cluster import Client, Cluster
 

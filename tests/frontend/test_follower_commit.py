@@ -9,7 +9,7 @@ import pytest
 from raftkv.client.status import read_status
 from raftkv.commands.replies import OK
 from raftkv.raft.messages import Append, AppendReply, HeartbeatReply
-from raftkv.runtime.current_snapshot import CurrentSnapshot
+from raftkv.runtime.saves.current_snapshot import CurrentSnapshot
 from raftkv.wire.peer import BackupOffer
 from tests.support.cluster import Cluster
 

@@ -6,8 +6,8 @@ import re
 import pytest
 
 from raftkv.commands.replies import OK
-from raftkv.runtime import logs
-from raftkv.runtime.script_log import LINES_PER_S_MAX
+from raftkv.runtime.reporting import logs
+from raftkv.runtime.reporting.script_log import LINES_PER_S_MAX
 from tests.support.moving import SPREAD
 from tests.support.redis_server import redis_log_after
 

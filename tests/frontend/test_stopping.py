@@ -10,7 +10,7 @@ import pytest
 from raftkv.commands.replies import OK
 from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.net.lingering import IDLE_MS
-from raftkv.runtime.effect_runner import EffectRunner
+from raftkv.runtime.effects.effect_runner import EffectRunner
 from raftkv.server import clean_stop
 from tests.support.driving import ignore
 from tests.support.two_groups import groups as groups

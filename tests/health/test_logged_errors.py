@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.frontend.health_watch import own_report
 from raftkv.health.problems import KINDS, assess
-from raftkv.runtime.logs import RESOLVED_BY
+from raftkv.runtime.reporting.logs import RESOLVED_BY
 
 ROOT = Path(__file__).parents[2]
 

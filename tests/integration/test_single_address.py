@@ -15,7 +15,7 @@ from raftkv.client.admin import AdminClient
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone
 from raftkv.migration.carrier import Carrier, ImportCommand, Position
-from raftkv.runtime.joining import Learned, status_of
+from raftkv.runtime.joining.joining import Learned, status_of
 from raftkv.settings import Settings
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until

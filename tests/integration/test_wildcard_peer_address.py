@@ -4,7 +4,7 @@ import pytest
 
 from raftkv import config
 from raftkv.errors import ConfigError
-from raftkv.runtime.joining import check_own_address
+from raftkv.runtime.joining.joining import check_own_address
 from tests.integration.cluster import Member, ReplyError, free_ports, wait_until
 from tests.support.forked import run_raftkv
 

@@ -16,7 +16,7 @@ import raftkv
 from raftkv.client import dialler
 from raftkv.net import dialling
 from raftkv.net.dialling import open_tcp_stream, time_limit
-from raftkv.runtime import joining
+from raftkv.runtime.joining import joining
 from raftkv.server.embed import local_members
 from raftkv.settings import split_address
 from tests.support.ports import free_ports

@@ -14,7 +14,7 @@ import trio
 
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.listeners import accept_clients, listen
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.reporting.logs import library_log
 from tests.support.waiting import let_run_until
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv import config
-from raftkv.runtime.advertising import advertised_address
+from raftkv.runtime.joining.advertising import advertised_address
 from raftkv.settings import Settings
 
 OPEN = {"client.protected_mode": "false"}

@@ -13,7 +13,7 @@ import trustme
 from raftkv.client.tls import make_context
 from raftkv.errors import ConfigError, ProtocolError, Unavailable
 from raftkv.runtime import clock
-from raftkv.runtime.certificates import DAY_S, LOOK_INTERVAL_MS, Certificates, check_names, make_contexts
+from raftkv.runtime.security.certificates import DAY_S, LOOK_INTERVAL_MS, Certificates, check_names, make_contexts
 from raftkv.settings import ClusterSettings, Settings, TlsSettings
 from tests.support.certificates import CertificateAuthority
 

@@ -11,8 +11,8 @@ import raftkv
 from raftkv.client.status import MemberStatus
 from raftkv.errors import CommandError, Unavailable
 from raftkv.redis.engine.versions import GROUPS_SINCE
-from raftkv.runtime import auto_joining, cluster_setup, joining
-from raftkv.runtime.joining import OtherName, check_name
+from raftkv.runtime.joining import auto_joining, cluster_setup, joining
+from raftkv.runtime.joining.joining import OtherName, check_name
 from raftkv.server import planning
 from raftkv.server.embed import local_members
 from raftkv.settings import ClusterSettings, Settings

@@ -18,8 +18,8 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, InvalidRequest, NoLeaderFound, NotDone
 from raftkv.frontend.command_table import SPECS
 from raftkv.frontend.handlers.setup import needs_no_data
-from raftkv.runtime import cluster_setup, joining
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.joining import cluster_setup, joining
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.server.embed import local_members
 from raftkv.settings import Settings
 from raftkv.storage.files import Files

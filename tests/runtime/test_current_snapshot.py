@@ -1,7 +1,7 @@
 from unittest import mock
 
 from raftkv.replica.applier import Applier
-from raftkv.runtime.current_snapshot import CurrentSnapshot
+from raftkv.runtime.saves.current_snapshot import CurrentSnapshot
 
 
 def test_a_follower_first_applies_every_acknowledged_write(make_cluster):

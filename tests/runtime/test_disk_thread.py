@@ -10,7 +10,7 @@ import pytest
 from raftkv.errors import StorageCorrupt, StorageFailed, StorageFull
 from raftkv.net.event_loop import EventLoop
 from raftkv.raft.messages import HardState, HeartbeatReply, RaftMessage
-from raftkv.runtime.disk_thread import DiskThread, Promises
+from raftkv.runtime.disk.disk_thread import DiskThread, Promises
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore
 

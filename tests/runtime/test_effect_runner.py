@@ -15,9 +15,9 @@ import trio
 
 from raftkv.machine.interface import Effect
 from raftkv.replica.parts.effects import Due
-from raftkv.runtime import offloading
-from raftkv.runtime.effect_runner import EffectRunner, EffectStats
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.effects import offloading
+from raftkv.runtime.effects.effect_runner import EffectRunner, EffectStats
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.settings import EffectSettings as Settings
 from tests.support.billing import take
 

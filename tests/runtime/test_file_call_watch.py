@@ -5,8 +5,9 @@ import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from raftkv.runtime import clock, file_call_watch
-from raftkv.runtime.file_call_watch import BLOCKED_MS, FileCallWatch
+from raftkv.runtime import clock
+from raftkv.runtime.disk import file_call_watch
+from raftkv.runtime.disk.file_call_watch import BLOCKED_MS, FileCallWatch
 from raftkv.runtime.peers.liveness_thread import LivenessThread
 from raftkv.settings import RaftSection
 from raftkv.storage.files import Files

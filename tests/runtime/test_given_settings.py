@@ -7,7 +7,7 @@ import pytest
 
 from raftkv.commands.replies import OK, Simple
 from raftkv.datadir import given
-from raftkv.runtime import passwords
+from raftkv.runtime.security import passwords
 from raftkv.storage.files import Files
 
 pytestmark = pytest.mark.long

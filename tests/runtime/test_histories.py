@@ -10,7 +10,7 @@ import trio
 
 from raftkv.errors import ProtocolError, Removed
 from raftkv.raft.messages import Append, Entry, EntryKind
-from raftkv.runtime import auto_joining
+from raftkv.runtime.joining import auto_joining
 from raftkv.runtime.peers.histories import Histories
 from raftkv.runtime.peers.log_comparison import LogComparison
 from raftkv.wire.peer import HelloReply

@@ -16,9 +16,9 @@ from raftkv.errors import CommandError, NotDone, Removed
 from raftkv.frontend import expected_peers
 from raftkv.net.dialling import LOOK_UP_S_MAX
 from raftkv.redis.engine.versions import GROUPS_SINCE
-from raftkv.runtime import auto_joining, joining
-from raftkv.runtime.join_addresses import Resolved, first_answer, keep_trying
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.joining import auto_joining, joining
+from raftkv.runtime.joining.join_addresses import Resolved, first_answer, keep_trying
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.settings import Settings
 from tests.support.certificates import CertificateAuthority
 from tests.support.embedding import FAST

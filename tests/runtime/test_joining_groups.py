@@ -17,10 +17,10 @@ from raftkv.errors import CommandError, ConfigError, NotDone, Removed
 from raftkv.machine.lineage import MINIMUM_BASE_VERSION
 from raftkv.redis.engine.versions import GROUPS_SINCE
 from raftkv.redis.machine import RedisMachine
-from raftkv.runtime import auto_joining, cluster_setup, joining
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.joining import auto_joining, cluster_setup, joining
 from raftkv.runtime.peers import commands
 from raftkv.runtime.peers.streams import PROBE_REPLY
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.server.embed import local_members
 from raftkv.sharding.sharing import Sharing
 from raftkv.storage.files import Files

@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from raftkv.runtime.logs import library_log, open_log, set_level
+from raftkv.runtime.reporting.logs import library_log, open_log, set_level
 from raftkv.settings import LogSettings
 from raftkv.storage.files import Files
 

@@ -10,9 +10,9 @@ import pytest
 import raftkv
 from raftkv import config
 from raftkv.net.listeners import Listeners
-from raftkv.runtime import peer_addresses
-from raftkv.runtime.logs import library_log
-from raftkv.runtime.peer_addresses import LoopbackCheck, listens_elsewhere
+from raftkv.runtime.joining import peer_addresses
+from raftkv.runtime.joining.peer_addresses import LoopbackCheck, listens_elsewhere
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.server.embed import local_members
 from raftkv.settings import PeerSettings
 from tests.support.embedding import FAST

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.runtime.logs import MemberLogger, library_log
-from raftkv.runtime.recent_events import KEPT_MAX, SENTENCES
+from raftkv.runtime.reporting.logs import MemberLogger, library_log
+from raftkv.runtime.reporting.recent_events import KEPT_MAX, SENTENCES
 
 
 def texts(log: MemberLogger) -> list[str]:

@@ -1,6 +1,6 @@
 import pytest
 
-from raftkv.runtime.save_points import SavePoints
+from raftkv.runtime.saves.save_points import SavePoints
 
 DEFAULT = "3600 1 300 100 60 10000"
 

@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftkv.runtime.scrub import Scrub
+from raftkv.runtime.disk.scrub import Scrub
 from raftkv.settings import StorageSettings
 from raftkv.storage.wal import Wal
 from tests.storage.disks import open_wal, segments

@@ -12,9 +12,9 @@ import pytest
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.raft.state import Role
 from raftkv.replica.snapshots.file_jobs import Job
-from raftkv.runtime import passwords
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS
-from raftkv.runtime.passwords import hashed
+from raftkv.runtime.security import passwords
+from raftkv.runtime.security.passwords import hashed
 from raftkv.runtime.shared_settings import FILE, NEW_PASSWORD_FILE, NO_PASSWORD
 from tests.support.cluster import Client, Cluster
 

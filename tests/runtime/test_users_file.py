@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.redis.registry import COMMANDS
-from raftkv.runtime import users_file
+from raftkv.runtime.security import users_file
 
 AS_WRITTEN = "# users\nuser default off\nuser app on >secret ~app:* +@read\nuser b on nopass ~a\u00a0b\n"
 

@@ -16,8 +16,8 @@ import raftkv
 from raftkv.errors import CommandError
 from raftkv.frontend.health_watch import own_report
 from raftkv.health import problems
-from raftkv.runtime import watchdog
-from raftkv.runtime.read_timeout import InterruptibleReads, ReadTimedOut
+from raftkv.runtime.user_code import watchdog
+from raftkv.runtime.user_code.read_timeout import InterruptibleReads, ReadTimedOut
 from raftkv.web.metrics import metrics_of
 from tests.integration.cluster import Cluster
 from tests.support.buggy_code import RELEASED, Buggy, buggy

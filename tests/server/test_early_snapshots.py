@@ -8,7 +8,7 @@ import pytest
 import trio
 
 import raftkv
-from raftkv.runtime import early_snapshots
+from raftkv.runtime.user_code import early_snapshots
 from tests.support.code_as_text import COUNTER, DOUBLED, LOW_LEVEL_COUNTER, edited, imported
 from tests.support.embedding import FAST
 from tests.support.waiting import let_run_until

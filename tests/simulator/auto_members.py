@@ -1,8 +1,8 @@
 """Members with `node.id = "auto"`, whose disks are emptied, damaged or swapped.
 
 Each address has one process at a time. When its data is gone, a new process takes a number and asks for its place, in
-the steps of `runtime/auto_joining.py`, and by the real rules of `datadir/auto_id.py`. The invariants of Raft then show
-that no write is lost, and that no second cluster begins. At the end, each address must have one voter again.
+the steps of `runtime/joining/auto_joining.py`, and by the real rules of `datadir/auto_id.py`. The invariants of Raft
+then show that no write is lost, and that no second cluster begins. At the end, each address must have one voter again.
 """
 
 from __future__ import annotations

@@ -8,8 +8,8 @@ from typing import Any, cast
 
 from raftkv.frontend.parts.pubsub.publishing import Publishing
 from raftkv.replica.events import Event
-from raftkv.runtime.logs import LIBRARY_LOGGER, MemberLogger
 from raftkv.runtime.member import Member
+from raftkv.runtime.reporting.logs import LIBRARY_LOGGER, MemberLogger
 from raftkv.settings import NodeSettings, RedisSettings, Settings
 from tests.simulator.member import SimulatedMember
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from raftkv.machine.declared.results import Then
 from raftkv.replica.parts.effects import Due, Effects
 from raftkv.replica.snapshots.file_jobs import Job
-from raftkv.runtime.disk_thread import Promises
+from raftkv.runtime.disk.disk_thread import Promises
 from raftkv.runtime.peers.links import LinkUser
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
 from raftkv.storage.interface import Write

@@ -7,8 +7,8 @@ from raftkv.cli.redis_server.directives import DirectiveReader
 from raftkv.client.tls import make_context
 from raftkv.datadir import secret
 from raftkv.errors import RaftkvError
-from raftkv.runtime import users_file
-from raftkv.runtime.certificates import make_contexts
+from raftkv.runtime.security import users_file
+from raftkv.runtime.security.certificates import make_contexts
 from raftkv.settings import TlsSettings
 from raftkv.storage.encryption import secret_keys
 

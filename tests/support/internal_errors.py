@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.runtime.logs import LIBRARY_LOGGER
+from raftkv.runtime.reporting.logs import LIBRARY_LOGGER
 
 EVENT_START = re.compile(r"^(?=\d{4}-\d\d-\d\dT|\{\")", re.MULTILINE)
 INTERNAL_ERROR = re.compile(r"Traceback \(most recent call last\)|machine_raised.*asked| data_differs ")

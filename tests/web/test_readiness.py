@@ -12,7 +12,7 @@ import pytest
 
 import raftkv
 from raftkv.health.problems import STALLED_MS
-from raftkv.runtime.cluster_setup import ClusterSetup
+from raftkv.runtime.joining.cluster_setup import ClusterSetup
 from raftkv.web import readiness
 from raftkv.web.readiness import why_unready
 from tests.support.cluster import Cluster

@@ -20,9 +20,9 @@ from raftkv.datadir import auto_id
 from raftkv.datadir.auto_id import Stored
 from raftkv.errors import InvalidRequest, NotDone, ProtocolError, RaftkvError
 from raftkv.net.dialling import time_limit
-from raftkv.runtime.joining import ANSWER_S_MAX
-from raftkv.runtime.logs import open_log
+from raftkv.runtime.joining.joining import ANSWER_S_MAX
 from raftkv.runtime.peers.commands import connect_to_peer
+from raftkv.runtime.reporting.logs import open_log
 from raftkv.settings import AUTO_ID, FIRST_GROUP, join_address, split_address
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument

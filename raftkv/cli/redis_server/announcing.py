@@ -11,7 +11,7 @@ from typing import Any, Final
 import trio
 
 from raftkv.cli.redis_server.configuration import ServerConfiguration
-from raftkv.runtime.logs import open_log
+from raftkv.runtime.reporting.logs import open_log
 from raftkv.server.handle import EmbeddedServer
 from raftkv.web.readiness import why_unready
 

@@ -1,5 +1,5 @@
 """RAFT.CLUSTER INIT and JOIN: an operator tells a member without a cluster (`cluster.wait`) where it belongs.
-`runtime/cluster_setup.py` executes them.
+`runtime/joining/cluster_setup.py` executes them.
 
 A member without a cluster is an ordinary incarnation over nothing: its log and snapshots are in memory, it has no
 members, and an empty cluster id, so that every handshake is refused. It answers the commands that Redis answers while
@@ -23,7 +23,7 @@ from raftkv.commands.replies import Error, Reply, printable
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.runtime.cluster_setup import SetupRequest
+from raftkv.runtime.joining.cluster_setup import SetupRequest
 from raftkv.settings import split_address
 
 command: Final = LocalSpecs("server", in_transaction="refused")

@@ -1,4 +1,4 @@
-"""Which commands the audit trail shows (`runtime/audit.py`), and what it shows of them.
+"""Which commands the audit trail shows (`runtime/security/audit.py`), and what it shows of them.
 
 These are all commands in the categories @admin and @dangerous. While there is an audit trail, they take the way of the
 dispatcher, also those of the machine, such as FLUSHALL. So the others cost nothing more. Commands that are only
@@ -17,7 +17,7 @@ from raftkv.commands.replies import Reply, printable
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
 from raftkv.replica.events import MembersChanged
 from raftkv.replica.replica import Replica
-from raftkv.runtime.audit import AuditTrail
+from raftkv.runtime.security.audit import AuditTrail
 from raftkv.wire.resp_values import error_in
 
 ARGS_MAX: Final = 16

@@ -18,7 +18,7 @@ from raftkv.redis.extensions.procedure_memory import Lifetime, LocalKey, Procedu
 from raftkv.replica.request import INTERNAL, OwnResponder, Request
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
-from raftkv.runtime.module_loader import ModuleLoader
+from raftkv.runtime.user_code.module_loader import ModuleLoader
 from raftkv.wire.resp_values import value_of
 
 SWEEP_INTERVAL_MS: Final = 1000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raftkv.errors import NotDone
 from raftkv.frontend.part import FrontendPart, PartClient
-from raftkv.runtime.current_snapshot import CurrentSnapshot
 from raftkv.runtime.member import Member
+from raftkv.runtime.saves.current_snapshot import CurrentSnapshot
 
 
 class SnapshotSaves(FrontendPart[PartClient]):

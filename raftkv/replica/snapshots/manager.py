@@ -56,16 +56,16 @@ class Snapshots(Part):
         """Why no snapshot may be taken now, if that is so (`changes/`)."""
 
         self.code_obstacle: Callable[[], str] = lambda: ""
-        """Returns why user code allows no early snapshot now (`runtime/early_snapshots.py`)."""
+        """Returns why user code allows no early snapshot now (`runtime/user_code/early_snapshots.py`)."""
 
         self.kept_from: int | None = None
         """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""
 
         self.keeps_log = False
-        """Whether all entries stay, because the disk has damaged a file (`runtime/log_repair.py`)."""
+        """Whether all entries stay, because the disk has damaged a file (`runtime/disk/log_repair.py`)."""
 
         self.room_bytes = sys.maxsize
-        """How much more the disk can take before it is filling up (`runtime/disk_watch.py`)."""
+        """How much more the disk can take before it is filling up (`runtime/disk/disk_watch.py`)."""
 
         self.installing: Callable[[SnapshotInfo], AbstractContextManager[None]] = lambda _info: nullcontext()
         """Surrounds the loading of a received snapshot, during which the member does nothing else."""

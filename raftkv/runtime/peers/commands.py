@@ -17,9 +17,9 @@ from raftkv.datadir.secret import find as find_secret
 from raftkv.errors import ProtocolError, RaftkvError
 from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime import clock
-from raftkv.runtime.certificates import make_contexts
 from raftkv.runtime.peers.handshake import Handshake
 from raftkv.runtime.peers.streams import PROBE, PROBE_REPLY, ByteStream, take_socket
+from raftkv.runtime.security.certificates import make_contexts
 from raftkv.settings import Settings, split_address
 from raftkv.wire.arguments import Argument
 from raftkv.wire.peer import ANYBODY

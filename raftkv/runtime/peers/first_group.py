@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import trio
 
-from raftkv.runtime.joining import members_of_first_group
+from raftkv.runtime.joining.joining import members_of_first_group
 from raftkv.settings import FIRST_GROUP, Settings
 from raftkv.sharding.groups import Groups
 

@@ -29,8 +29,8 @@ from raftkv.datadir.secret import Secret
 from raftkv.errors import ProtocolError
 from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime import clock
-from raftkv.runtime.certificates import Contexts, check_names
 from raftkv.runtime.peers.streams import ByteStream, TlsStream, encrypted, take_socket
+from raftkv.runtime.security.certificates import Contexts, check_names
 from raftkv.settings import Settings, split_address
 from raftkv.wire.peer import (
     HEADER_BYTES,

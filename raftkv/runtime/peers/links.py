@@ -23,7 +23,7 @@ from raftkv.net.event_loop import EVENTS, EventLoop, Traffic, Transport
 from raftkv.net.tls import TlsSocket
 from raftkv.raft.messages import RaftMessage
 from raftkv.runtime.clock import now_ms
-from raftkv.runtime.disk_thread import Promises
+from raftkv.runtime.disk.disk_thread import Promises
 from raftkv.wire.peer import LONG_BYTES, PROTOCOL_VERSION, FrameParser, PeerMessage, encode_frame, encode_pieces
 
 RECEIVE_BYTES = 256 * 1024

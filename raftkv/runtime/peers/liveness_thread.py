@@ -32,7 +32,7 @@ import msgspec
 from raftkv.errors import ProtocolError
 from raftkv.net.tls import TlsSocket
 from raftkv.runtime import clock as clock
-from raftkv.runtime.file_call_watch import FileCallWatch
+from raftkv.runtime.disk.file_call_watch import FileCallWatch
 from raftkv.settings import RaftSection
 from raftkv.wire.peer import FrameParser, LivenessHeartbeat, encode_frame
 

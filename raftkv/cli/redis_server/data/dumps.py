@@ -1,4 +1,4 @@
-"""The file of the saves (`runtime/saves.py`), and old dumps in set-aside/.
+"""The file of the saves (`runtime/saves/saves.py`), and old dumps in set-aside/.
 
 Only the dump that this run has saved is overwritten or deleted. Any other may be what somebody wants to restore, and
 is set aside. Each crash would add one, so only the newest few with raftkv's mark are kept.

@@ -20,7 +20,7 @@ from raftkv.datadir import data_directory
 from raftkv.datadir.redis_files.record import checksum_of, load_record
 from raftkv.datadir.redis_files.rules import FileAction, FoundFile, decide
 from raftkv.errors import StorageCorrupt, StorageFailed, Unavailable
-from raftkv.runtime.logs import open_log
+from raftkv.runtime.reporting.logs import open_log
 from raftkv.settings import Settings
 from raftkv.storage.files import Files, permission_advice
 

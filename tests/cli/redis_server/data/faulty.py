@@ -86,7 +86,7 @@ def install(
         refuse_renames(mounted)
     if holds_children:
         command = ["sh", "-c", 'echo $$ >> "$0"; exec sleep 600', holds_children]
-        mock.patch("raftkv.runtime.rdb_export.module_command", return_value=command).start()
+        mock.patch("raftkv.runtime.saves.rdb_export.module_command", return_value=command).start()
     if holds_saves:
         hold_saves(holds_saves)
 
@@ -94,7 +94,7 @@ def install(
 def cause_shortages(path):
     from raftkv.cli.redis_server.data.dumps import Dumps
     from raftkv.migration import exporting
-    from raftkv.runtime import saves
+    from raftkv.runtime.saves import saves
     from raftkv.storage.disk_space import DiskSpace
 
     def replace(owner, name, shortage, fake):

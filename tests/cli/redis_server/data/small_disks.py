@@ -66,7 +66,7 @@ def install():
     tempfile.TemporaryFile = _temporary_file
     Files.free_and_total_bytes = staticmethod(_free_and_total_bytes)
     mock.patch("raftkv.cli.redis_server.data.last_export.open", _open_export, create=True).start()
-    mock.patch("raftkv.runtime.rdb_export.module_command", return_value=[sys.executable, "-m", __name__]).start()
+    mock.patch("raftkv.runtime.saves.rdb_export.module_command", return_value=[sys.executable, "-m", __name__]).start()
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.cli.redis_server.data.dumps import Dumps
 from raftkv.cli.redis_server.data.persistence import Persistence
-from raftkv.runtime.logs import library_log
+from raftkv.runtime.reporting.logs import library_log
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 from tests.cli.redis_server.data.volume import LAST_GOOD, dump_of

@@ -23,8 +23,8 @@ from raftkv.machine.declared.migrations import running_migration
 from raftkv.machine.user_code import is_custom
 from raftkv.replica.state import ReplicatedState
 from raftkv.runtime.member import Member
-from raftkv.runtime.read_timeout import InterruptibleReads, RunningRead
-from raftkv.runtime.transition_timeout import STALL_SHARE, interrupt_transition
+from raftkv.runtime.user_code.read_timeout import InterruptibleReads, RunningRead
+from raftkv.runtime.user_code.transition_timeout import STALL_SHARE, interrupt_transition
 
 CHECK_MS: Final = 250
 RETRY_MS: Final = 2

@@ -31,11 +31,11 @@ from raftkv.machine.interface import StateMachine
 from raftkv.replica.parts.effects import Due
 from raftkv.replica.replica import Replica
 from raftkv.runtime import clock
-from raftkv.runtime.effect_log import EffectLog
-from raftkv.runtime.effect_queues import Attempt, AttemptKind, EffectQueues, NameBacklog
-from raftkv.runtime.effect_timeouts import effect_timeout
-from raftkv.runtime.offloading import allow_offloading
-from raftkv.runtime.user_tasks import raise_interruptions, run_detached, timing_steps
+from raftkv.runtime.effects.effect_log import EffectLog
+from raftkv.runtime.effects.effect_queues import Attempt, AttemptKind, EffectQueues, NameBacklog
+from raftkv.runtime.effects.effect_timeouts import effect_timeout
+from raftkv.runtime.effects.offloading import allow_offloading
+from raftkv.runtime.effects.user_tasks import raise_interruptions, run_detached, timing_steps
 from raftkv.settings import EffectSettings as EffectSettings
 
 HOLD_S: Final = 0.05

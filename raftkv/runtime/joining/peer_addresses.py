@@ -12,8 +12,8 @@ from typing import Any
 
 from raftkv.net.dialling import look_up
 from raftkv.net.listeners import Listeners
-from raftkv.runtime.join_addresses import count_hosts
-from raftkv.runtime.joining import addresses_in
+from raftkv.runtime.joining.join_addresses import count_hosts
+from raftkv.runtime.joining.joining import addresses_in
 from raftkv.settings import WILDCARD_HOSTS, PeerSettings, Settings, host_of, is_on_this_machine, join_address
 
 

@@ -11,7 +11,7 @@ import trio
 
 from raftkv.machine.declared.machine import Machine
 from raftkv.net.thread_limits import ThreadLimit
-from raftkv.runtime.effect_timeouts import timeout_suspended
+from raftkv.runtime.effects.effect_timeouts import timeout_suspended
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -56,7 +56,7 @@ async def offload(function: Callable[..., Any], /, *arguments: Any, **options: A
 
 
 async def _in_asyncio(function: Callable[[], Awaitable[R]]) -> R:
-    from raftkv.runtime.asyncio_loop import run_in_asyncio  # most members never import asyncio
+    from raftkv.runtime.effects.asyncio_loop import run_in_asyncio  # most members never import asyncio
 
     return await run_in_asyncio(function)
 

@@ -21,8 +21,8 @@ from collections.abc import MutableMapping
 from typing import Any, Final
 
 from raftkv.runtime.clock import iso_date
-from raftkv.runtime.internal_errors import InternalErrors
-from raftkv.runtime.recent_events import RecentEvents
+from raftkv.runtime.reporting.internal_errors import InternalErrors
+from raftkv.runtime.reporting.recent_events import RecentEvents
 from raftkv.settings import LogSettings
 from raftkv.storage.files import NO_SPACE
 from raftkv.wording import counted

@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 import trio
 
-from raftkv.runtime.disk_thread import DiskThread
+from raftkv.runtime.disk.disk_thread import DiskThread
 from raftkv.runtime.member import Member
 from raftkv.runtime.threads import in_thread
 from raftkv.storage import disk_space

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from raftkv.runtime.logs import MemberLogger
+from raftkv.runtime.reporting.logs import MemberLogger
 
 LINES_PER_S_MAX: Final = 100
 """For each level, so that a flood of notices hides no warning."""

@@ -18,7 +18,7 @@ from typing import Any, Final, Literal
 
 from raftkv.errors import ConfigError, ProtocolError, Unavailable
 from raftkv.runtime import clock
-from raftkv.runtime.certificate_chain import Certificate, chain_of
+from raftkv.runtime.security.certificate_chain import Certificate, chain_of
 from raftkv.settings import BY_NAME, Settings, TlsSettings
 from raftkv.storage.files import Files
 from raftkv.wire.peer import ANYBODY

@@ -8,7 +8,7 @@ from raftkv.commands.replies import printable
 from raftkv.machine.declared.machine import timers_of
 from raftkv.machine.user_code import is_custom, user_code_of
 from raftkv.replica.replica import Replica
-from raftkv.runtime.effect_runner import EffectStats
+from raftkv.runtime.effects.effect_runner import EffectStats
 from raftkv.settings import EffectSettings
 
 _RAISED: Final = -1

@@ -23,8 +23,8 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, NotDone, RaftkvError, Unavailable
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
-from raftkv.runtime.join_addresses import first_answer
-from raftkv.runtime.joining import (
+from raftkv.runtime.joining.join_addresses import first_answer
+from raftkv.runtime.joining.joining import (
     PATIENCE_S,
     addresses_in,
     ask_to_be_added,

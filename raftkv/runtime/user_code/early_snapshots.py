@@ -21,7 +21,7 @@ from raftkv.machine.user_code import class_of, is_custom
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave
 from raftkv.replica.replica import Replica
 from raftkv.runtime.member import Member
-from raftkv.runtime.source_check import SourceCheck
+from raftkv.runtime.user_code.source_check import SourceCheck
 
 PAUSE_MS: Final = 1000
 INTERVAL_MS_MIN: Final = 10_000

@@ -19,9 +19,9 @@ from raftkv.datadir.auto_id import ClusterView, Stored
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import ConfigError, Fatal, NotDone, RaftkvError, Removed
 from raftkv.raft.node import Node
-from raftkv.runtime.cluster_setup import Joiner, SetupRequest
-from raftkv.runtime.join_addresses import JoinAddress, first_answer, keep_trying
-from raftkv.runtime.joining import (
+from raftkv.runtime.joining.cluster_setup import Joiner, SetupRequest
+from raftkv.runtime.joining.join_addresses import JoinAddress, first_answer, keep_trying
+from raftkv.runtime.joining.joining import (
     JoinRefusal,
     Learned,
     NoSuchGroup,

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from raftkv.runtime.member import Member
-from raftkv.runtime.rdb_export import RdbExport
+from raftkv.runtime.saves.rdb_export import RdbExport
 from raftkv.storage.files import Files
 
 PIECE_BYTES: Final = 256 * 1024

@@ -22,10 +22,10 @@ import trio
 from raftkv.errors import NotDone
 from raftkv.portable.resources import available_bytes, resident_bytes
 from raftkv.redis.rdb.exporting import TargetServer
-from raftkv.runtime.current_snapshot import CurrentSnapshot
 from raftkv.runtime.member import Member
-from raftkv.runtime.rdb_export import RdbExport
-from raftkv.runtime.save_points import SavePoints
+from raftkv.runtime.saves.current_snapshot import CurrentSnapshot
+from raftkv.runtime.saves.rdb_export import RdbExport
+from raftkv.runtime.saves.save_points import SavePoints
 from raftkv.runtime.threads import in_thread
 from raftkv.settings import MIB
 from raftkv.storage.disk_space import ENOUGH_RESERVES, DiskSpace

@@ -30,9 +30,8 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, ConfigError, InvalidRequest, NotDone, RaftkvError, Unavailable
 from raftkv.net.dialling import pinned, time_limit
 from raftkv.runtime import clock
-from raftkv.runtime.advertising import advertised_address
-from raftkv.runtime.certificates import context_for_asking
-from raftkv.runtime.join_addresses import (
+from raftkv.runtime.joining.advertising import advertised_address
+from raftkv.runtime.joining.join_addresses import (
     JoinAddress,
     Resolved,
     ask_concurrently,
@@ -41,6 +40,7 @@ from raftkv.runtime.join_addresses import (
     several_ips,
 )
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
+from raftkv.runtime.security.certificates import context_for_asking
 from raftkv.settings import DEFAULTS, FIRST_GROUP, WILDCARD_HOSTS, Settings, host_of, is_on_this_machine, split_address
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument

@@ -14,8 +14,8 @@ import msgspec
 from raftkv.errors import HOW_TO_DEPLOY
 from raftkv.machine.declared.machine import Machine
 from raftkv.machine.user_code import UserCode, class_of, is_custom
-from raftkv.runtime.init_check import check_initial_state
 from raftkv.runtime.member import Member
+from raftkv.runtime.user_code.init_check import check_initial_state
 from raftkv.storage.files import Files
 
 SOURCE: Final = "SOURCE"
