@@ -10,7 +10,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.replica.snapshots.slices import MACHINE, all_slices
 from raftkv.sharding.state import shard_state
 from tests.extensions.test_versions import restart_with
-from tests.frontend.test_lost_groups import interrupt, load, lose, run, stop, table
+from tests.sharding.test_lost_groups import interrupt, load, lose, run, stop, table
 from tests.support.moving import SPREAD
 from tests.support.replies import says
 from tests.support.views import STEERED, use_shortest_slices, views_at

@@ -9,8 +9,8 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.scripting.host import sha_of
 from raftkv.replica.state import commands_of
 from raftkv.sharding.transactions.entries import Commit
-from tests.frontend.test_across_groups import Gate
 from tests.integration.cluster import Client, ReplyError
+from tests.sharding.test_across_groups import Gate
 from tests.support.redis_server import start_redis_server
 from tests.support.replies import says
 

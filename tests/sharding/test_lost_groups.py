@@ -14,7 +14,7 @@ from raftkv.sharding.moves.chunks import MoveChunk, ValuePart
 from raftkv.sharding.recovery.entries import Claim, Refill
 from raftkv.storage.interface import Write
 from raftkv.storage.memory import MemoryLogStore
-from tests.frontend.test_moves import TINY, contents, fill, limit
+from tests.sharding.test_moves import TINY, contents, fill, limit
 from tests.support.cluster import Cluster
 from tests.support.replies import says
 

@@ -26,7 +26,7 @@ from raftkv.storage.stores import Directory
 from raftkv.wire.peer import BackupOffer
 from tests.cli.test_archive import source
 from tests.cli.test_archive_groups import state
-from tests.frontend.test_moves import HALF, TINY, begin, limit
+from tests.sharding.test_moves import HALF, TINY, begin, limit
 from tests.support.cluster import Client, Cluster
 
 pytestmark = pytest.mark.slow

@@ -22,9 +22,9 @@ from raftkv.replica.state import date_of
 from raftkv.sharding.transactions.entries import PrepareRound
 from raftkv.storage.archive import snapshot_bytes
 from raftkv.storage.fetcher import Fetcher
-from tests.frontend.test_lost_groups import HALF, KEYS, UPPER, interrupt, lose, reassign, run, stop, table
-from tests.frontend.test_lost_groups import cluster as cluster
-from tests.frontend.test_moments import DATE_MS, Recording, entries_with
+from tests.sharding.test_lost_groups import HALF, KEYS, UPPER, interrupt, lose, reassign, run, stop, table
+from tests.sharding.test_lost_groups import cluster as cluster
+from tests.sharding.test_moments import DATE_MS, Recording, entries_with
 from tests.support.archives import values_in
 
 pytestmark = pytest.mark.long

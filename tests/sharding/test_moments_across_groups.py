@@ -25,11 +25,11 @@ from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files
 from tests.cli.test_archive import source
 from tests.cli.test_archive_groups import state
-from tests.frontend.test_across_groups import assert_all_over
-from tests.frontend.test_across_groups import gate as gate
-from tests.frontend.test_across_groups import protocol as protocol
-from tests.frontend.test_across_groups import three as three
-from tests.frontend.test_moments import DEEP, Recording, entries_with
+from tests.sharding.test_across_groups import assert_all_over
+from tests.sharding.test_across_groups import gate as gate
+from tests.sharding.test_across_groups import protocol as protocol
+from tests.sharding.test_across_groups import three as three
+from tests.sharding.test_moments import DEEP, Recording, entries_with
 
 pytestmark = pytest.mark.long
 

@@ -8,10 +8,10 @@ from raftkv.archive.replay import NEVER
 from raftkv.commands.replies import OK
 from raftkv.commands.slots import PREFIXES_MAX
 from raftkv.replica.events import MoveChanged
-from tests.frontend.test_lost_groups import HALF, assert_serves, lose, run, table
-from tests.frontend.test_lost_keys import partial_backup, restore, restorer, values_of
-from tests.frontend.test_moments import Recording
-from tests.frontend.test_moves import TINY, begin, limit, step_until
+from tests.sharding.test_lost_groups import HALF, assert_serves, lose, run, table
+from tests.sharding.test_lost_keys import partial_backup, restore, restorer, values_of
+from tests.sharding.test_moments import Recording
+from tests.sharding.test_moves import TINY, begin, limit, step_until
 from tests.support.archives import values_in
 from tests.support.replies import says
 from tests.web.test_metrics import samples_of
