@@ -16,7 +16,7 @@ from docs import python_api
 from docs.markdown import escaped, fenced
 from raftkv.cli.commands import app
 from raftkv.commands.documentation import usage
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.registry import SPECS
 from raftkv.replica.system import commands as system_commands
 from raftkv.settings import SETTINGS, Setting, Settings

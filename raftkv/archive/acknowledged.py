@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from raftkv.client.admin import AdminClient
-from raftkv.client.blocking import BlockingConnection, until_silent
 from raftkv.client.status import read_status
+from raftkv.client.sync_connection import SyncConnection, until_silent
 from raftkv.errors import CommandError, NotDone
 
 CATCH_UP_S: Final = 30.0
@@ -23,7 +23,7 @@ class Unconfirmed(NotDone):
     """A member may lack acknowledged writes. The text is the cause."""
 
 
-def wait_until_current(admin: AdminClient, connection: BlockingConnection) -> int:
+def wait_until_current(admin: AdminClient, connection: SyncConnection) -> int:
     """Wait until the member has applied every write that was acknowledged before this call. Return its last applied
     entry.
 

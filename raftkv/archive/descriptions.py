@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from raftkv.archive.moments import described, entry_name, shown_date
+from raftkv.archive.dates import described, entry_name, shown_date
 from raftkv.archive.replay import Replay
 from raftkv.archive.search import Sent
 from raftkv.storage.archive import Archive

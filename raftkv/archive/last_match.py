@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from raftkv.archive.dates import described, entry_name
 from raftkv.archive.descriptions import extent_of
-from raftkv.archive.moments import described, entry_name
 from raftkv.archive.plan import CommandPattern, FoundCommand, GroupCut, RestoreBound
 from raftkv.archive.reader import ArchiveReader
 from raftkv.archive.replay import Gap

@@ -9,10 +9,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from raftkv.archive.archives import BEHIND_MS_MAX, ClusterArchives, check_has_entry
+from raftkv.archive.dates import described, entry_name, shown_date
 from raftkv.archive.descriptions import ONLY_A_PART, extent_of, reached, shown_args, shown_command, title_of
 from raftkv.archive.history import PastChange, changes_of_keys, removals
 from raftkv.archive.merging import check_whole
-from raftkv.archive.moments import described, entry_name, shown_date
 from raftkv.archive.reader import ArchiveReader, files_to
 from raftkv.archive.replay import NEVER, Gap, Moment, Replay, entries_to
 from raftkv.errors import InvalidRequest, StorageCorrupt

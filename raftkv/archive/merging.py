@@ -45,8 +45,8 @@ from raftkv.redis.types.registry import Registry
 from raftkv.replica.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.replica.system.state import SystemState
 from raftkv.settings import FIRST_GROUP
-from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import groups_in, shard_state, transactions_in
+from raftkv.sharding.state_hook import with_sharding
 from raftkv.sharding.table import GroupMembers, GroupTable
 from raftkv.sharding.transactions.entries import Decisions, TransactionTable
 from raftkv.storage.files import Files

@@ -12,9 +12,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from raftkv.archive.dates import shown_date
 from raftkv.archive.lost_keys import LostGroup, LostKeys
 from raftkv.archive.merging import GroupSnapshot, merge_found
-from raftkv.archive.moments import shown_date
 from raftkv.commands.shares import Share
 from raftkv.redis.snapshot import ShortStrings, ValuePieces, records_in
 from raftkv.replica.snapshots.slices import MACHINE, Slices

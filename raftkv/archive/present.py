@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftkv.archive.acknowledged import Unconfirmed, wait_until_current
-from raftkv.archive.moments import entry_name
+from raftkv.archive.dates import entry_name
 from raftkv.archive.reporter import Reporter
 from raftkv.client.admin import AdminClient
 from raftkv.client.retries import ToolClock

@@ -30,8 +30,8 @@ from raftkv.replica.rewind import EntriesAfter, Rewinder, Snapshot
 from raftkv.replica.snapshots.slices import Slices, all_slices
 from raftkv.replica.state import LoggedEntry, ReplicatedState, commands_of
 from raftkv.replica.system.machine_record import MachineRecord
-from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
+from raftkv.sharding.state_hook import with_sharding
 from raftkv.sharding.table import GroupTable
 from raftkv.storage.archive import Archive, ArchivedFile, LogPart, read_logs, unreadable
 from raftkv.storage.files import Files

@@ -16,8 +16,8 @@ from raftkv.redis.snapshot import SnapshotHead, records_in
 from raftkv.redis.types.registry import Registry
 from raftkv.replica.snapshots.slices import MACHINE, Slices, all_slices, restore
 from raftkv.replica.system.machine import SystemMachine
-from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
+from raftkv.sharding.state_hook import with_sharding
 from raftkv.sharding.transactions import apply as transaction_changes
 from raftkv.sharding.transactions.entries import Abort, Commit, Decisions
 from raftkv.storage.interface import SnapshotMeta
@@ -33,7 +33,7 @@ def settled(meta: SnapshotMeta, slices: Callable[[], Slices], committed: Decisio
     restore(meta.index, slices(), system, machine)
     if not registry.loaded and system.record is not None:  # the commands of extensions would be skipped as unknown
         system.loaded_extensions.activate(system.active_extensions, system.record.all_schemas)
-    system.extension.on_machine_restored()
+    system.hook.on_machine_restored()
     context = partial(Context, term=meta.term, time_ms=meta.time_ms, date_ms=meta.taken_ms, version=system.version)
     state, indexes = shard_state(system), count(meta.index + 1)
     decisions = {**committed, **state.transactions.decisions}

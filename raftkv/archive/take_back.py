@@ -1,7 +1,7 @@
 """Selects keys of an earlier moment that are to be written into a running cluster.
 
 The keys take the way of all data from elsewhere: an RDB file, and `raftkv import`. So large values travel in parts, and
-a failover on the way does no harm. The cluster's own keys stay as they are (`migration/own_keys.py`).
+a failover on the way does no harm. The cluster's own keys stay as they are (`import_export/own_keys.py`).
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from raftkv.archive.replay import Replay
 from raftkv.archive.reporter import Reporter
 from raftkv.client.connection import background_tasks
 from raftkv.errors import InvalidRequest
-from raftkv.migration.carrier import STATE_KEY, Carrier, ask_in
-from raftkv.migration.exporting import export
-from raftkv.migration.own_keys import STREAM, check_replacing, left_by_import, own_keys
+from raftkv.import_export.carrier import STATE_KEY, Carrier, ask_in
+from raftkv.import_export.exporting import export
+from raftkv.import_export.own_keys import STREAM, check_replacing, left_by_import, own_keys
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine.catalog import EMPTY_CATALOG
 from raftkv.redis.engine.database import Database, Keyspace

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import typer
 
-from raftkv.client.blocking import BlockingConnection, until_silent
+from raftkv.client.sync_connection import SyncConnection, until_silent
 from raftkv.errors import OutcomeUnknown
 
 TIMEOUT_S = 10.0
@@ -16,8 +16,8 @@ TIMEOUT_S = 10.0
 def call(words: list[str], address: str, password: str) -> None:
     """Print the reply. A blocking command may wait for as long as the member is reachable."""
 
-    def connect() -> BlockingConnection:
-        return BlockingConnection(address, TIMEOUT_S, password, as_text=False)
+    def connect() -> SyncConnection:
+        return SyncConnection(address, TIMEOUT_S, password, as_text=False)
 
     with connect() as connection:
         try:

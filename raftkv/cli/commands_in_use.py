@@ -25,9 +25,9 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.commands.shares import longest_prefix
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
 from raftkv.errors import RaftkvError
+from raftkv.import_export.layout import databases_named
+from raftkv.import_export.registry import REGISTRY
 from raftkv.machine.envelope import decode_envelope, inside_once
-from raftkv.migration.layout import databases_named
-from raftkv.migration.registry import REGISTRY
 from raftkv.redis.engine.reach import Reach, common_slot
 from raftkv.redis.handlers.sort import reaches_patterns
 

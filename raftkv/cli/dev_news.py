@@ -8,9 +8,9 @@ from typing import Final
 
 from rich.text import Text
 
-from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Unreachable
 from raftkv.client.status import Answers, MemberStatus, leader_of, statuses_in
+from raftkv.client.sync_connection import TIMED_OUT
 from raftkv.errors import CommandError, RaftkvError
 from raftkv.wire.visible import visible
 from raftkv.wording import counted

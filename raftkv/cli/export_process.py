@@ -12,7 +12,7 @@ import os
 import sys
 
 from raftkv.errors import RaftkvError
-from raftkv.migration.exporting import export
+from raftkv.import_export.exporting import export
 from raftkv.portable.resources import limit_heap
 from raftkv.redis.rdb.exporting import TargetServer
 

@@ -20,7 +20,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.documentation import usage
 from raftkv.errors import InvalidRequest
 from raftkv.extensions import DEFAULTS
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.extensions.extension import definitions_of
 from raftkv.replica.system.commands import SYSTEM_COMMANDS
 from raftkv.server.machine_loading import load_class, load_extension

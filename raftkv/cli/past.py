@@ -9,8 +9,8 @@ from pathlib import Path
 
 import typer
 
+from raftkv.archive.dates import is_moment
 from raftkv.archive.lost_keys import LostGroup, LostKeys, from_archive, from_backup
-from raftkv.archive.moments import is_moment
 from raftkv.archive.partial import RestoreLost
 from raftkv.archive.plan import CommandPattern, RestoreTarget
 from raftkv.archive.reader import ArchiveReader

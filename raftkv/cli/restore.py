@@ -13,7 +13,7 @@ from typing import NamedTuple
 import typer
 
 from raftkv.archive.backup import examined, warn_if_partial
-from raftkv.archive.moments import described
+from raftkv.archive.dates import described
 from raftkv.archive.replay import MachineFor, Replay, executable_snapshot
 from raftkv.archive.restore import alone, check_group
 from raftkv.cli.archive import record_at, settings_for

@@ -11,10 +11,10 @@ import msgspec
 
 from raftkv.cli.options import explained
 from raftkv.client.admin import REACH_S, AdminClient
-from raftkv.client.blocking import TIMED_OUT, BlockingConnection
 from raftkv.client.protocol import Unreachable
 from raftkv.client.running_script import BusyWithScript, running_script
 from raftkv.client.status import Answers, MemberStatus, statuses_in
+from raftkv.client.sync_connection import TIMED_OUT, SyncConnection
 from raftkv.errors import RaftkvError
 from raftkv.health.problems import ClusterHealth, assess
 from raftkv.health.report import INFO_SECTIONS, Info, MemberReport, archive_in, read_info, report_of
@@ -36,7 +36,7 @@ def survey_with(admin: AdminClient, addresses: Sequence[str] = (), timeout_s: fl
     """Begin at `addresses`, or else at that of `admin`, which can afterwards reach each member that was found."""
     reports: list[MemberReport] = []
 
-    def ask(connection: BlockingConnection, status: MemberStatus) -> None:
+    def ask(connection: SyncConnection, status: MemberStatus) -> None:
         info = None
         try:
             info = read_info(str(connection.call("INFO", *INFO_SECTIONS)))

@@ -12,7 +12,7 @@ The library. Begin with `client.py`:
 
 For tools. Begin with `admin.py`:
 
-    blocking.py        a connection without trio
+    sync_connection.py a connection without trio
     retries.py         whom to ask next
     status.py          the reply to RAFT.STATUS
     slot_plans.py      which slots move to which group. `resharding.py` has the commands for a plan

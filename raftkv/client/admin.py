@@ -24,11 +24,11 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from raftkv.client.blocking import BlockingConnection
 from raftkv.client.identity import AddressBook, is_other_cluster, require_same_cluster, require_shard, unreachable_shard
 from raftkv.client.protocol import Moved, NotSent, Unreachable, reason_of
 from raftkv.client.retries import SYSTEM_CLOCK, MemberRotation, ToolClock
 from raftkv.client.status import Answers, GroupList, ListedGroup, MemberStatus, read_status
+from raftkv.client.sync_connection import SyncConnection
 from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
 from raftkv.settings import FIRST_GROUP
@@ -48,7 +48,7 @@ REDIALS_PER_MEMBER: Final = 5
 _LISTINGS: Final = {"RAFT.GROUP": "raftkv status", "RAFT.UPGRADE": "raftkv status", "RAFT.OUTBOX": "raftkv outbox"}
 
 OnStatus = Callable[[MemberStatus], None]
-_Dialled = tuple[BlockingConnection, MemberStatus]
+_Dialled = tuple[SyncConnection, MemberStatus]
 
 
 class AdminClient:
@@ -80,12 +80,12 @@ class AdminClient:
 
     # ---- single attempts
 
-    def connect(self, timeout_s: float | None = None, *, as_text: bool = True) -> BlockingConnection:
+    def connect(self, timeout_s: float | None = None, *, as_text: bool = True) -> SyncConnection:
         if self.address in self._book.given and self._book.found_at(self.address) is None:
-            return BlockingConnection(self.address, timeout_s or REACH_S, self._password, as_text=as_text)
+            return SyncConnection(self.address, timeout_s or REACH_S, self._password, as_text=as_text)
         return self.connect_with_status(timeout_s, as_text=as_text)[0]
 
-    def connect_to(self, member_id: int, *, as_text: bool = True) -> BlockingConnection:
+    def connect_to(self, member_id: int, *, as_text: bool = True) -> SyncConnection:
         """For a reply that counts as this member's. Raises NotSent if another one has taken its place."""
         connection, status = self.connect_with_status(as_text=as_text)
         if status.id != member_id:
@@ -95,7 +95,7 @@ class AdminClient:
 
     def connect_with_status(
         self, timeout_s: float | None = None, *, as_text: bool = True, only_status: bool = False
-    ) -> tuple[BlockingConnection, MemberStatus]:
+    ) -> tuple[SyncConnection, MemberStatus]:
         """`only_status`: see `require_same_cluster`."""
         dial = partial(self._dial, timeout_s=timeout_s, as_text=as_text, only_status=only_status)
         connection, status = dial(self.address)
@@ -131,7 +131,7 @@ class AdminClient:
         named_by = self._book.named_by(address)
         with ExitStack() as cleanup:
             try:
-                connection = BlockingConnection(address, timeout_s or REACH_S, self._password, as_text=as_text)
+                connection = SyncConnection(address, timeout_s or REACH_S, self._password, as_text=as_text)
                 cleanup.callback(connection.close)
                 reply = connection.call("RAFT.STATUS")
             except CommandError as error:
@@ -158,7 +158,7 @@ class AdminClient:
         self,
         addresses: Sequence[str],
         timeout_s: float | None = None,
-        ask_more: Callable[[BlockingConnection, MemberStatus], None] | None = None,
+        ask_more: Callable[[SyncConnection, MemberStatus], None] | None = None,
         *,
         only_status: bool = False,
     ) -> Answers:
@@ -268,7 +268,7 @@ class AdminClient:
         """The `leaders_view` of any member. Raises as `execute`."""
         return self.leaders_view(self._with_retries(lambda _connection, status: status, "raftkv status"))
 
-    def _with_retries(self, attempt: Callable[[BlockingConnection, MemberStatus], T], listing: str) -> T:
+    def _with_retries(self, attempt: Callable[[SyncConnection, MemberStatus], T], listing: str) -> T:
         """listing: the command that shows what has happened."""
         reason, status = "", None
         for address in self._members.attempts(PATIENCE_S):
@@ -302,7 +302,7 @@ class AdminClient:
         self._members.learn(status.client_addresses)
 
     def _send(
-        self, command: Sequence[str | bytes], on_status: OnStatus, connection: BlockingConnection, status: MemberStatus
+        self, command: Sequence[str | bytes], on_status: OnStatus, connection: SyncConnection, status: MemberStatus
     ) -> Any:
         try:
             return connection.call_patiently(*command, look=lambda: on_status(self._poll()))

@@ -1,4 +1,4 @@
-"""The table of all commands that the clients of a member may send. `command_table.py` collects its specs."""
+"""The table of all commands that the clients of a member may send. `local_commands.py` collects its specs."""
 
 from __future__ import annotations
 

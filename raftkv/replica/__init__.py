@@ -1,7 +1,7 @@
 """One member's replica of its shard: consensus, state machine and log, without sockets, clocks or awaits.
 
 Begin with `replica.py`, whose turn calls the rest. Other packages use it, with `request.py`, `events.py`, `status.py`
-and `views.py`.
+and `machine_view.py`.
 
     admission.py       refuses commands that must not enter the log
     proposer.py        turns writes into entries, at the time that `pace.py` chooses

@@ -209,13 +209,13 @@ class Admission:
         # its neighbour.
         refusal = self._system_machine.refusal(argv) if request.system else unknown_command(argv)
         inner = self._system_machine.inner(argv)
-        extension = self._system_machine.extension
+        hook = self._system_machine.hook
         if refusal is None and self._lacks_spare_memory(argv):
             return MEMORY_FULL
-        if refusal is None and (self.memory_is_full or self.disks_are_full) and extension.adds_data(argv):
+        if refusal is None and (self.memory_is_full or self.disks_are_full) and hook.adds_data(argv):
             return MEMORY_FULL if self.memory_is_full else DISKS_FULL
         may_refuse = self.may_refuse or self.arguments.exist
-        if refusal is None and may_refuse and (branch := extension.machine_command_in(argv)) is not None:
+        if refusal is None and may_refuse and (branch := hook.machine_command_in(argv)) is not None:
             return self.branch_refusal(request.kind, branch)
         if refusal is not None or inner is None:
             return refusal
@@ -237,7 +237,7 @@ class Admission:
     def _lacks_spare_memory(self, argv: list[bytes]) -> bool:
         if self.spare_bytes is None:
             return False
-        needed_bytes = self._system_machine.extension.spare_bytes_for(argv)
+        needed_bytes = self._system_machine.hook.spare_bytes_for(argv)
         return needed_bytes > 0 and needed_bytes > self.spare_bytes()
 
     def _needs_memory(self, argv: list[bytes]) -> bool:

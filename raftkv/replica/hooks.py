@@ -1,6 +1,6 @@
 """The hooks by which `sharding/` joins a running group (`ReplicaContext.attach`). A single group has none.
 
-The third hook adds to the replicated state: `system/extension.py`.
+The third hook adds to the replicated state: `system/state_hook.py`.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ This class is the interface of the group. `tests/test_architecture.py` lists wha
 
     submit        commands go in, and their `Responder` gets the replies
     waiting       a client waits until its command can be executed, and an event brings the reply
-    keys          questions about keys. Each answer may be "not here" (`views.py`)
-    machine_view  what the state machine can do, and its figures (`views.py`)
+    keys          questions about keys. Each answer may be "not here" (`machine_view.py`)
+    machine_view  what the state machine can do, and its figures (`machine_view.py`)
     status        everything that commands such as INFO show about the group (`status.py`)
     take_events   what happens without anybody asking (`events.py`)
 
@@ -62,6 +62,7 @@ from raftkv.replica.health import HealthExchange
 from raftkv.replica.housekeeping import Housekeeping
 from raftkv.replica.log_time import LogTime, Report
 from raftkv.replica.machine_start import start_machine, stored_records
+from raftkv.replica.machine_view import KeyView, MachineView
 from raftkv.replica.moments import MomentClock
 from raftkv.replica.outbound import Outbound
 from raftkv.replica.part import Part, ReplicaContext, Tick
@@ -96,11 +97,10 @@ from raftkv.replica.snapshots.file_jobs import Job
 from raftkv.replica.snapshots.manager import Snapshots
 from raftkv.replica.state import ReplicatedState, recover_node
 from raftkv.replica.status import GroupStatus, PeerStatus
-from raftkv.replica.system.extension import StateExtension
 from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.state_hook import StateHook
 from raftkv.replica.system.versions import Versions
 from raftkv.replica.timeouts import BUSY_NS_MIN, Timeouts
-from raftkv.replica.views import KeyView, MachineView
 from raftkv.storage.applying import Applying
 from raftkv.storage.digest_log import DigestLog
 from raftkv.storage.interface import LogStore, SnapshotStore, Write
@@ -145,7 +145,7 @@ class Replica:
         digests: DigestLog | None = None,
         meter: Meter | None = None,
         read_clock: Callable[[], int] | None = None,
-        extension: Callable[[SystemMachine], StateExtension] | None = None,
+        state_hook: Callable[[SystemMachine], StateHook] | None = None,
         more_parts: Callable[[LeaderSyncSender], Sequence[Part]] = lambda _: (),
     ) -> None:
         """members: the members that the cluster began with. Snapshot and log may have newer ones.
@@ -158,15 +158,15 @@ class Replica:
         meter: measures the commands. Without one they are only counted.
         read_clock: reads the monotonic clock. The process may be paused at any moment, so the last `on_clock` may be
             long ago. Deadlines and leases must not depend on it.
-        extension, more_parts: make what a higher layer adds to the replicated state, and to the list of parts.
+        state_hook, more_parts: make what a higher layer adds to the replicated state, and to the list of parts.
 
         Raises MemberFailed if the machine's `init` raises an exception, and StorageCorrupt if snapshot or log cannot be
         used.
         """
         self.machine = machine
         self.system_machine = system_machine = start_machine(machine, stored_records(store, snapshots, skipped))
-        if extension is not None:
-            system_machine.extension = extension(system_machine)
+        if state_hook is not None:
+            system_machine.hook = state_hook(system_machine)
         self.meter = meter = Meter() if meter is None else meter
         meter.know(self.commands)
         meter.on_raised = report

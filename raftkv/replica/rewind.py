@@ -118,7 +118,7 @@ def _unnoticed(state: ReplicatedState, on_progress: Callable[[], None]) -> Itera
     state.use_meter(silent)
     state.changes = ChangeChain()
     state.changes.on_difference = changes.on_difference
-    with system.extension.rewinding():
+    with system.hook.rewinding():
         yield
     changes.value, state.changes = state.changes.value, changes
     state.use_meter(meter)

@@ -188,10 +188,10 @@ class ReplicatedState:
         if batch.guard is not None and self.machine.__raftkv_watches__ is not None:
             self.machine.__raftkv_watches__.apply(batch.guard, batch.time_ms)
         execute = self.system_machine.handle_write if batch.system else self.system_machine.write_to_machine
-        extension = self.system_machine.extension
-        is_watched = extension.watches_entries
+        hook = self.system_machine.hook
+        is_watched = hook.watches_entries
         if is_watched:
-            extension.before_entry()
+            hook.before_entry()
         if self.rewind is None:
             context.can_undo = False
         elif self.undone:
@@ -217,7 +217,7 @@ class ReplicatedState:
         if context.digests or self._is_custom or self.changes.expected is not None:
             self._check_changes(context)
         if is_watched:
-            extension.after_entry(entry.index)
+            hook.after_entry(entry.index)
         if context.removed:
             self.time.on_keys_removed()
         if context.effects:
@@ -316,7 +316,7 @@ class ReplicatedState:
     def restore_slices(self, meta: SnapshotMeta, slices: Slices) -> None:
         """Like `restore`, for a snapshot that is in no store."""
         restore(meta.index, slices, self.system_machine, self.machine)
-        self.system_machine.extension.on_machine_restored()
+        self.system_machine.hook.on_machine_restored()
         self.applied = meta.index
         self.changes.on_restored(meta.index, meta.chain)
         self.membership = decode_membership(meta.membership)

@@ -9,7 +9,7 @@ import trio
 
 from raftkv.errors import NotDone
 from raftkv.frontend.frontend import Frontend
-from raftkv.runtime.user_code.early_snapshots import POLL_S, SETTLE_MS_MAX, take_now
+from raftkv.runtime.user_code.extra_snapshots import POLL_S, SETTLE_MS_MAX, take_now
 from raftkv.storage.files import Files
 from raftkv.storage.snapshots import snapshot_paths
 

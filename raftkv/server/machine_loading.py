@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from raftkv.errors import ConfigError
-from raftkv.frontend.command_table import is_free
+from raftkv.frontend.local_commands import is_free
 from raftkv.machine.construction import signature_of
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.interface import StateMachine, as_state_machine

@@ -12,7 +12,7 @@ The replicated state:
     entries.py         the log entries that change it
     apply.py           executes them
     state.py           holds the tables, and stores them in snapshots
-    extension.py       the hook `StateExtension`
+    state_hook.py      the hook `StateHook`
 
 At the client's member:
 
@@ -30,7 +30,7 @@ At the client's member:
 At the group that has the keys:
 
     outcomes.py        replies for foreign members, which apply no entry, so that a failover loses none
-    announcements.py   the leader tells foreign members who leads, who has which database, and which keys change
+    foreign_updates.py the leader tells foreign members who leads, who has which database, and which keys change
     slow_commands.py   the leader tells foreign members which of their commands were slow
     catalog_copies.py  each member copies the catalogs of other groups, to build its views
     sharing.py         the leader copies from group 1 what all groups share, and reports to it

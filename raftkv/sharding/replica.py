@@ -9,11 +9,11 @@ from raftkv.raft.membership import Membership
 from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
 from raftkv.replica.part import Part
 from raftkv.replica.replica import Replica
-from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.groups import Groups
 from raftkv.sharding.recovery.fence import Fence, FencedRouter
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts.messages import Publish
+from raftkv.sharding.state_hook import ShardingHook
 from raftkv.sharding.wait_timeouts import WaitTimeouts
 
 
@@ -27,7 +27,7 @@ class ShardedReplica(Replica):
         self.on_script_messages: Publish = lambda _: None
         """The front end provides it. An event would come too late: the client's next PUBLISH could overtake it."""
 
-        super().__init__(member_id, members, extension=ShardingExtension, more_parts=self._make_parts, **arguments)
+        super().__init__(member_id, members, state_hook=ShardingHook, more_parts=self._make_parts, **arguments)
         self.groups.follow_state()
 
     def _make_parts(self, sync_sender: LeaderSyncSender) -> Sequence[Part]:

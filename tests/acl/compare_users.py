@@ -21,7 +21,7 @@ from raftkv.acl.rules import CATEGORIES, BadRule, Unclosed, User, user_of
 from raftkv.commands.command import Command
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, Simple
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.registry import COMMANDS, ONLY_HERE
 from tests.redis_machine.newer_servers import in_older_words
 from tests.support.redis_server import RespConnection, start_redis_server

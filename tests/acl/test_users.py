@@ -18,7 +18,7 @@ from raftkv.acl.rules import (
     sha256,
     user_of,
 )
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.registry import COMMANDS
 from tests.acl.compare_users import compare
 

@@ -12,10 +12,10 @@ from raftkv.cli.history import show_history
 from raftkv.cli.past import state_at
 from raftkv.cli.source import Source
 from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
+from raftkv.import_export.carrier import Carrier
 from raftkv.machine.interface import Batch
 from raftkv.machine.internal_commands import add_libraries_command
 from raftkv.machine.meter import Meter
-from raftkv.migration.carrier import Carrier
 from raftkv.raft.membership import Membership
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.redis.machine import RedisMachine
@@ -24,8 +24,8 @@ from raftkv.replica.snapshots.slices import all_slices
 from raftkv.replica.state import ReplicatedState
 from raftkv.replica.system.machine import SystemMachine
 from raftkv.replica.system.machine_record import MachineRecord
-from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
+from raftkv.sharding.state_hook import with_sharding
 from raftkv.storage.archive import ArchiveOwner, archive_of, snapshot_bytes
 from raftkv.storage.fetcher import Fetcher
 from raftkv.storage.files import Files

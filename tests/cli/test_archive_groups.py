@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from raftkv.cli.archive import machine_maker
 from raftkv.cli.backup import check_backup
 from raftkv.cli.history import show_history
-from raftkv.cli.migration import export_file
+from raftkv.cli.import_export import export_file
 from raftkv.cli.past import state_at
 from raftkv.cli.restore import new_member, restore_file
 from raftkv.cli.source import Source

@@ -12,7 +12,7 @@ from typer.testing import CliRunner, Result
 from raftkv.archive import acknowledged
 from raftkv.archive import backup as backup_module
 from raftkv.cli.commands import app
-from raftkv.client import blocking
+from raftkv.client import sync_connection
 from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
 from tests.cli.fake_member import GONE, HELLO, in_turn, member, status
 from tests.datadir.directories import add_snapshot
@@ -32,7 +32,8 @@ def content(tmp_path: Path) -> bytes:
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_module, "READ_BYTES", 1000)
     use_virtual_clock(monkeypatch)
-    monkeypatch.setattr(blocking, "LOOK_S", TIMEOUT_S)  # a liveness check could overtake the command that it watches
+    # A liveness check could overtake the command that it watches.
+    monkeypatch.setattr(sync_connection, "LOOK_S", TIMEOUT_S)
 
 
 def holding(content: bytes, size: int | None = None) -> Callable[[list[str]], object]:

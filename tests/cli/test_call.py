@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from raftkv.cli.commands import app
-from raftkv.client import blocking
+from raftkv.client import sync_connection
 from raftkv.errors import CommandError, OutcomeUnknown
 from tests.cli.fake_member import GONE, HELLO, in_turn, member
 from tests.support.command_line import CliRunner
@@ -40,7 +40,7 @@ def test_a_failed_command_is_not_retried(reply, family):
 
 @pytest.fixture
 def is_over(monkeypatch):
-    monkeypatch.setattr(blocking, "LOOK_S", 0.001)
+    monkeypatch.setattr(sync_connection, "LOOK_S", 0.001)
     return threading.Event()
 
 

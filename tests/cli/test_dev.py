@@ -24,9 +24,9 @@ from raftkv.cli.dev import BasePorts, check_directories, check_owner, check_port
 from raftkv.cli.dev_news import ClusterNews, is_common, plain_line, summary_of, summary_of_groups
 from raftkv.cli.dev_reload import watch_sources
 from raftkv.cli.local_cluster import LocalCluster, LocalMember
-from raftkv.client.blocking import TIMED_OUT
 from raftkv.client.protocol import Lost, NotSent
 from raftkv.client.status import read_status
+from raftkv.client.sync_connection import TIMED_OUT
 from raftkv.config import load
 from raftkv.datadir.origin import ClusterOrigin, origin_from_settings, store
 from raftkv.errors import CommandError, InvalidRequest

@@ -11,7 +11,7 @@ from typer.testing import CliRunner, Result
 
 from raftkv.cli.commands import app
 from raftkv.cli.member import progress
-from raftkv.client import admin, blocking
+from raftkv.client import admin, sync_connection
 from raftkv.client.admin import AdminClient
 from raftkv.client.status import ListedGroup, ListedMember, MemberStatus, read_status
 from raftkv.commands.failures import LEADERSHIP_LOST, NO_LEADER, OUTCOME_UNKNOWN
@@ -27,14 +27,14 @@ TRY_AGAIN = Exception(LEADERSHIP_LOST.text)
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     use_virtual_clock(monkeypatch)
-    monkeypatch.setattr(blocking, "LOOK_S", TIMEOUT_S)
+    monkeypatch.setattr(sync_connection, "LOOK_S", TIMEOUT_S)
     monkeypatch.setattr(admin, "REACH_S", TIMEOUT_S)
 
 
 @pytest.fixture
 def polling(monkeypatch: pytest.MonkeyPatch) -> None:
     """For tests whose member holds back its reply until its status is polled. In others, the two would race."""
-    monkeypatch.setattr(blocking, "LOOK_S", 0.001)
+    monkeypatch.setattr(sync_connection, "LOOK_S", 0.001)
 
 
 def run(*arguments: str) -> Result:

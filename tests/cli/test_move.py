@@ -15,7 +15,7 @@ import pytest
 from raftkv.cli import move
 from raftkv.cli.commands import app
 from raftkv.cli.commands_in_use import Finding
-from raftkv.client import admin, blocking
+from raftkv.client import admin, sync_connection
 from raftkv.commands.failures import MOVE_STOPPED, MOVE_UNFINISHED, NO_LEADER, OUTCOME_UNKNOWN
 from raftkv.commands.keys import SLOTS
 from raftkv.commands.slots import ALL_SLOTS, DatabaseOwner
@@ -115,7 +115,7 @@ class Cluster:
 def cluster(monkeypatch):
     use_virtual_clock(monkeypatch)
     monkeypatch.setattr(move, "RETRY_S", 0)
-    monkeypatch.setattr(blocking, "LOOK_S", 60)
+    monkeypatch.setattr(sync_connection, "LOOK_S", 60)
     monkeypatch.setattr(admin, "REACH_S", 60)
     with ExitStack() as stack:
         yield Cluster(stack)
@@ -319,7 +319,7 @@ def test_progress_is_told_without_a_terminal(cluster, monkeypatch):
         was_told.wait(60)
         return "OK"
 
-    monkeypatch.setattr(blocking, "LOOK_S", 0.02)
+    monkeypatch.setattr(sync_connection, "LOOK_S", 0.02)
     monkeypatch.setattr(move, "LINE_S", 0)
     monkeypatch.setattr(move, "describe_move", lambda *args: was_told.set() or describe(*args))
     cluster.replies += [Exception(NO_LEADER.text), copy]

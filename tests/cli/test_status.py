@@ -8,7 +8,7 @@ import socket
 
 import pytest
 
-from raftkv.archive.moments import shown_date
+from raftkv.archive.dates import shown_date
 from raftkv.cli.commands import app
 from tests.cli.fake_member import HELLO, member, peer, status
 from tests.support.command_line import CliRunner

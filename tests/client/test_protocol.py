@@ -10,8 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from raftkv.client.blocking import BlockingConnection
 from raftkv.client.protocol import ClientProtocol, Lost, Moved, NotSent, reply_error
+from raftkv.client.sync_connection import SyncConnection
 from raftkv.commands.failures import NO_LEADER, NO_QUORUM, OUTBOX_FULL, OUTCOME_UNKNOWN
 from raftkv.errors import CommandError, NoAnswer, NoLeaderFound, NotDone, OutcomeUnknown, Overloaded
 
@@ -117,7 +117,7 @@ def test_a_slow_reply_is_waited_for_as_long_as_bytes_come(monkeypatch: pytest.Mo
     line = SlowLine(b"%0\r\n", b"$6\r\n", b"ab", b"cd", b"ef", b"\r\n")
     monkeypatch.setattr(socket, "create_connection", lambda *_: line)
     monkeypatch.setattr(time, "monotonic", lambda: line.now_s)
-    with BlockingConnection("slow:1", timeout_s=1) as connection:
+    with SyncConnection("slow:1", timeout_s=1) as connection:
         assert connection.call("GET", "a") == "abcdef"
 
 
@@ -125,7 +125,7 @@ def test_a_member_that_is_killed_in_the_middle_of_its_reply_leaves_the_outcome_u
     """Once, that was an error which says "certainly not done"."""
     with (
         serving(lambda client: client.sendall(b"$6\r\nab")) as address,
-        BlockingConnection(address, 5) as connection,
+        SyncConnection(address, 5) as connection,
         pytest.raises(OutcomeUnknown, match="closed the connection"),
     ):
         connection.call("SET", "a", "1")

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from raftkv.commands import documentation
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.registry import COMMANDS
 from raftkv.replica.system.commands import SYSTEM_COMMANDS
 

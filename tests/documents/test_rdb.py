@@ -9,8 +9,8 @@ from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import with_extensions
 from raftkv.redis.rdb.fields import encoded_string
 from raftkv.redis.types.module.rdb import MODULE_ID
+from tests.import_export.files import FOOTER_BYTES, key, rdb, store
 from tests.integration.cluster import Cluster
-from tests.migration.files import FOOTER_BYTES, key, rdb, store
 from tests.redis_machine.rdb.made import length, payload
 from tests.support.carrier import MachineCarrier, load
 from tests.support.forked import run_raftkv

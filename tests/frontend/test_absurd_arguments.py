@@ -13,10 +13,10 @@ import pytest
 from raftkv.commands.command import Command
 from raftkv.commands.replies import Reply, Simple
 from raftkv.errors import BrokenInvariant
-from raftkv.frontend.command_table import SPECS
 from raftkv.frontend.connection import ClientConnection
 from raftkv.frontend.frontend import INTERNAL_ERROR
 from raftkv.frontend.handlers.config_names import NAMES
+from raftkv.frontend.local_commands import SPECS
 from tests.support.cluster import Client, Cluster
 
 WORDS = (

@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 
 from raftkv.commands.replies import OK, Error, SetReply
-from raftkv.frontend.command_table import SPECS
 from raftkv.frontend.handlers import cluster
 from raftkv.frontend.handlers.unused_names import UNUSED
+from raftkv.frontend.local_commands import SPECS
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
 

@@ -12,7 +12,7 @@ import pytest
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.keys import keys_of
 from raftkv.commands.replies import Error, SetReply, Simple
-from raftkv.frontend.command_table import LOCAL_COMMANDS, SPECS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS, SPECS
 from tests.support.cluster import Client, Cluster
 
 ALL = [each for spec in SPECS for each in (spec, *spec.subcommands)]

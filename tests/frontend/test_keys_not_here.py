@@ -11,8 +11,8 @@ import trio.testing
 
 from raftkv.commands.command import Kind
 from raftkv.frontend.calls import Calls
+from raftkv.replica.machine_view import KeyView
 from raftkv.replica.request import Request
-from raftkv.replica.views import KeyView
 from tests.support.cluster import Cluster
 
 

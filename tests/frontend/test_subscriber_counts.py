@@ -11,9 +11,9 @@ import pytest
 
 import raftkv
 from raftkv.commands.replies import OK, Error
+from raftkv.import_export.exporting import export
 from raftkv.machine.internal_commands import MALFORMED, SUBSCRIBERS
 from raftkv.machine.subscribers import NameKind, SubscriberUpdate, decode_subscribers, subscribers_command
-from raftkv.migration.exporting import export
 from raftkv.redis.snapshot import StoredSubscribers, records_in
 from raftkv.replica.state import commands_of
 from tests.redis_machine.casework import MachineClient

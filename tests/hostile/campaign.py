@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple, Self
 import hiredis
 
 from raftkv.commands.command import Command, Kind
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.registry import COMMANDS
 from raftkv.replica.system.commands import SYSTEM_COMMANDS
 from tests.hostile import rushes

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.import_export.files import key, rdb
 from tests.integration.cluster import Client, ReplyError, wait_until
 from tests.integration.groups import GroupedCluster
-from tests.migration.files import key, rdb
 from tests.redis_machine.rdb.made import payload, string
 from tests.support import archives
 from tests.support.effects import call

@@ -14,8 +14,8 @@ from raftkv.archive import backup
 from raftkv.cli.backup import fetch_backup
 from raftkv.client.connection import background_tasks
 from raftkv.errors import InvalidRequest, NotDone
-from raftkv.migration.applying import ImportWriter, position_to_apply
-from raftkv.migration.carrier import STATE_KEY, Carrier, ImportCommand, Position, _Home
+from raftkv.import_export.applying import ImportWriter, position_to_apply
+from raftkv.import_export.carrier import STATE_KEY, Carrier, ImportCommand, Position, _Home
 from tests.integration.cluster import Client, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.support.archives import flags, raftkv, restored

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.migration.rdb_file import RdbFile, RdbLibrary
+from raftkv.import_export.rdb_file import RdbFile, RdbLibrary
+from tests.import_export.content import SHORT_LIVED_S, assert_equal, content, fill
+from tests.import_export.files import key, rdb
 from tests.integration.cluster import Client, Cluster, wait_until
-from tests.migration.content import SHORT_LIVED_S, assert_equal, content, fill
-from tests.migration.files import key, rdb
 from tests.redis_machine.rdb.made import payload, string
 from tests.support.migrating import begin, finish, writing
 from tests.support.redis_server import encode_command, start_redis_server

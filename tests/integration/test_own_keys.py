@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.migration.rdb_file import Key, RdbFile
+from raftkv.import_export.rdb_file import Key, RdbFile
+from tests.import_export.files import key, rdb, store
+from tests.import_export.test_append_only import commands, copy, write_set
 from tests.integration.cluster import Client, Cluster
-from tests.migration.files import key, rdb, store
-from tests.migration.test_append_only import commands, copy, write_set
 from tests.redis_machine.rdb.made import payload, string
 from tests.support.archives import wait_archived
 from tests.support.forked import run_raftkv

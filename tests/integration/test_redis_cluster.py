@@ -12,8 +12,8 @@ import trio
 
 from raftkv.commands.keys import hash_slot
 from raftkv.errors import NotDone
-from raftkv.migration import redis_cluster
-from raftkv.migration.source import SourceAddress
+from raftkv.import_export import redis_cluster
+from raftkv.import_export.source import SourceAddress
 from raftkv.settings import OWN_CLIENT_NAME
 from tests.integration.cluster import Client, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster

@@ -14,7 +14,7 @@ from raftkv.client import identity
 from raftkv.client.admin import AdminClient
 from raftkv.client.connection import background_tasks
 from raftkv.errors import NotDone
-from raftkv.migration.carrier import Carrier, ImportCommand, Position
+from raftkv.import_export.carrier import Carrier, ImportCommand, Position
 from raftkv.runtime.joining.joining import Learned, status_of
 from raftkv.settings import Settings
 from tests.faults.topology import check_out
@@ -207,7 +207,7 @@ def test_a_rule_that_compares_only_cluster_ids_is_found(tmp_path, monkeypatch):
 )
 def test_retries_do_not_turn_to_the_twin_when_the_cluster_is_killed(files, monkeypatch, sizes, role):
     monkeypatch.setattr("raftkv.client.admin.PATIENCE_S", 1)
-    monkeypatch.setattr("raftkv.migration.target.PATIENCE_S", 1)
+    monkeypatch.setattr("raftkv.import_export.target.PATIENCE_S", 1)
     with ForwardedCluster(files, sizes) as both, both.twin_untouched():
         address = f"127.0.0.1:{both.member(role).port}"
         admin = AdminClient(address).for_first_group()

@@ -8,7 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 import raftkv
-from raftkv.client.blocking import BlockingConnection
+from raftkv.client.sync_connection import SyncConnection
 from raftkv.errors import CommandError
 from tests.integration.cluster import Client, Cluster, Member
 
@@ -70,7 +70,7 @@ def test_the_command_line_and_the_library_log_in_as_a_user(
     admin("ACL", "SETUSER", "app", "on", ">pw", "~app:*", "+@all", "-@dangerous")
     addresses = [f"127.0.0.1:{member.port}" for member in cluster]
     monkeypatch.setenv("RAFTKV_CLIENT_USER", "app")
-    with BlockingConnection(addresses[0], 15.0, "pw") as connection:
+    with SyncConnection(addresses[0], 15.0, "pw") as connection:
         assert connection.call("ACL", "WHOAMI") == "app"
     with raftkv.connect_sync(addresses, user="app", password="pw", exactly_once=True) as client:
         assert client.call("SET", "app:1", "x") == b"OK"

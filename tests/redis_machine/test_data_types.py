@@ -18,7 +18,7 @@ from raftkv.commands.documentation import CommandDocs
 from raftkv.commands.replies import OK, Error
 from raftkv.commands.specs import Specs
 from raftkv.errors import StorageCorrupt
-from raftkv.migration.values import PART_BYTES
+from raftkv.import_export.values import PART_BYTES
 from raftkv.redis.engine.values import LISTED_MAX, Splittable, WithTimes
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import RedisMachine

@@ -38,8 +38,8 @@ from raftkv.redis.scripting.runner import translation_steps
 from raftkv.replica.system.commands import SPECS as SYSTEM_SPECS
 from raftkv.replica.system.machine import SystemMachine
 from raftkv.sharding.entries import AddGroup, groups_command
-from raftkv.sharding.extension import with_sharding
 from raftkv.sharding.state import shard_state
+from raftkv.sharding.state_hook import with_sharding
 from raftkv.sharding.table import GroupMembers
 from tests.redis_machine.casework import MachineClient, context
 from tests.redis_machine.rdb import made

@@ -16,8 +16,8 @@ from raftkv import config
 from raftkv.datadir import origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, InvalidRequest, NoLeaderFound, NotDone
-from raftkv.frontend.command_table import SPECS
 from raftkv.frontend.handlers.setup import needs_no_data
+from raftkv.frontend.local_commands import SPECS
 from raftkv.runtime.joining import cluster_setup, joining
 from raftkv.runtime.reporting.logs import library_log
 from raftkv.server.embed import local_members

@@ -3,7 +3,7 @@
 import pytest
 
 from raftkv.errors import StorageCorrupt
-from tests.server.test_early_snapshots import NO_SNAPSHOTS, replica_of, serve
+from tests.server.test_extra_snapshots import NO_SNAPSHOTS, replica_of, serve
 from tests.support.code_as_text import DOUBLED, LOW_LEVEL_COUNTER, edited
 from tests.support.waiting import let_run_until
 

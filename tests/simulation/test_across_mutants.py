@@ -13,11 +13,11 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import Locks
 from raftkv.replica.moments import MomentClock
 from raftkv.sharding import apply as group_changes
-from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.moves import apply as move_changes
 from raftkv.sharding.moves import hidden_keys
 from raftkv.sharding.moves.mover import Mover
 from raftkv.sharding.placement import Placement
+from raftkv.sharding.state_hook import ShardingHook
 from raftkv.sharding.transactions import apply as changes
 from raftkv.sharding.transactions.branches import Branches
 from raftkv.sharding.transactions.locking import Locking
@@ -70,7 +70,7 @@ MUTANTS = {
     ),
     "a waiting client gets a locked key": (serving.is_locked, "not keyspace.locks", "True", SPARED),
     "Commit wakes no waiting client": (
-        ShardingExtension.may_serve_waiters,
+        ShardingHook.may_serve_waiters,
         "(Commit, *get_args(AnyDecision), Abort)",
         "()",
         SPARED,

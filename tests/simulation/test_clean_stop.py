@@ -10,7 +10,7 @@ import pytest
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave, without_new_entries
 from raftkv.replica.changes.recorder import ChangeRecorder
 from raftkv.replica.snapshots.manager import Snapshots
-from raftkv.runtime.user_code.early_snapshots import SETTLE_MS_MAX
+from raftkv.runtime.user_code.extra_snapshots import SETTLE_MS_MAX
 from raftkv.testing.failure import RuleBroken
 from tests.simulation.test_changed_code import Original
 from tests.simulation.text_mutants import put_back

@@ -11,7 +11,6 @@ from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.stream import codec as stream_codec
 from raftkv.sharding import apply as group_changes
 from raftkv.sharding import merging
-from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.apply import arrive, at_source, at_target
 from raftkv.sharding.moves.mover import Mover
@@ -20,6 +19,7 @@ from raftkv.sharding.moves.sent_scripts import SentScripts
 from raftkv.sharding.moves.sent_sessions import SentSessions
 from raftkv.sharding.ownership import Ownership
 from raftkv.sharding.placement import Placement
+from raftkv.sharding.state_hook import ShardingHook
 from tests.simulation import test_directed_groups as groups
 from tests.simulation import test_directed_moves as moves
 from tests.simulation.test_group_mutants import with_moves
@@ -84,9 +84,9 @@ MUTANTS = {
         "number == table.owner_of(each).group",
         moves.test_a_group_with_a_slot_is_not_removed,
     ),
-    "a full target takes Fill": (ShardingExtension.adds_data, "is_change(argv, Fill)", "False", FULL),
+    "a full target takes Fill": (ShardingHook.adds_data, "is_change(argv, Fill)", "False", FULL),
     "a full target refuses Keep": (
-        ShardingExtension.adds_data,
+        ShardingHook.adds_data,
         "is_change(argv, Fill)",
         "b'keep' in argv[-1]",
         moves.test_a_full_target_takes_a_portion_that_was_given_up,

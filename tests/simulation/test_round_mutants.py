@@ -11,9 +11,9 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import Locks
 from raftkv.redis.handlers import keys
 from raftkv.sharding import gathering
-from raftkv.sharding.extension import ShardingExtension
 from raftkv.sharding.moves import apply as move_changes
 from raftkv.sharding.routing import Routing
+from raftkv.sharding.state_hook import ShardingHook
 from raftkv.sharding.transactions import apply, voting
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.locking import Locking
@@ -105,7 +105,7 @@ MUTANTS = {
         directed.test_a_batch_of_reads_notices_a_write_between_its_answers,
     ),
     "the decision wakes no waiting client": (
-        ShardingExtension.may_serve_waiters,
+        ShardingHook.may_serve_waiters,
         "*get_args(AnyDecision), ",
         "",
         directed.test_a_round_serves_waiting_clients,

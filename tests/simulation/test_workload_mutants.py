@@ -19,14 +19,14 @@ from raftkv.replica.parts.machine_config import MachineConfig
 from raftkv.replica.parts.moment_snapshots import MomentSnapshots
 from raftkv.replica.rewind import Rewinder
 from raftkv.sharding import gathering, pipelines
-from raftkv.sharding.announcements import Announcements
 from raftkv.sharding.cross_shard_waits import CrossShardWaits
-from raftkv.sharding.extension import ShardingExtension
+from raftkv.sharding.foreign_updates import ForeignUpdates
 from raftkv.sharding.groups import Groups
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.scripts import messages
 from raftkv.sharding.scripts.routing import ScriptRouting
+from raftkv.sharding.state_hook import ShardingHook
 from raftkv.sharding.transactions import apply, dry_run, sequencer, voting
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.branches import Branches
@@ -110,7 +110,7 @@ BUGS = {
         "timeouts", "no null beside a job", WaitTimeouts.begin, "self._read(client)", "self._end(client, None)"
     ),
     "a commit wakes no blocked client": Bug(
-        "blocking", "no idle queue", ShardingExtension.may_serve_waiters, "return ", "return False and "
+        "blocking", "no idle queue", ShardingHook.may_serve_waiters, "return ", "return False and "
     ),
     "shards publish by themselves": Bug(
         "publishers", "publisher order", messages.may_publish, "return text is not None", "return False"
@@ -137,7 +137,7 @@ BUGS = {
         "eviction", "only volatile keys", eviction.evict, "not evicted.only_expiring or key in database.expires", "True"
     ),
     "a leader tells no other shard of changed keys": Bug(
-        "tracking", "no stale cache", Announcements.on_entry, "context.changed and self._watching", "False"
+        "tracking", "no stale cache", ForeignUpdates.on_entry, "context.changed and self._watching", "False"
     ),
     "one shard takes its snapshot late": Bug("backups", "consistent backup", *LATE_SNAPSHOT),
     "copies lack an earlier write": Bug(

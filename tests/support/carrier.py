@@ -9,10 +9,10 @@ import trio
 
 from raftkv.commands.replies import OK, Error
 from raftkv.errors import CommandError
-from raftkv.migration.carrier import Carrier, ImportCommand, Position
-from raftkv.migration.layout import Layout
-from raftkv.migration.loading import Loader, Report
-from raftkv.migration.rdb_file import RdbFile
+from raftkv.import_export.carrier import Carrier, ImportCommand, Position
+from raftkv.import_export.layout import Layout
+from raftkv.import_export.loading import Loader, Report
+from raftkv.import_export.rdb_file import RdbFile
 from tests.redis_machine.casework import MachineClient
 
 

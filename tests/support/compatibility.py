@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftkv.commands.unsupported import LEFT_OUT
-from raftkv.frontend.command_table import LOCAL_COMMANDS
+from raftkv.frontend.local_commands import LOCAL_COMMANDS
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import definitions_of
 from raftkv.redis.registry import SPECS

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from random import Random
 
+from tests.import_export.content import changes, commands_of
 from tests.integration.cluster import Client, ReplyError
-from tests.migration.content import changes, commands_of
 
 
 def begin(*args: object) -> subprocess.Popen[str]:

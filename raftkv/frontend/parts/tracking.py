@@ -6,7 +6,7 @@
     anybody:  SET a 1      this member applies the entry, finds client 7 in the table, and sends it "invalidate a"
 
 Every member tells its own clients, because every member applies every entry. The members need no messages for this.
-Only the leaders of other groups send their changed keys (`sharding/announcements.py`).
+Only the leaders of other groups send their changed keys (`sharding/foreign_updates.py`).
 
 **Why no cache is stale for ever.** For each key in a client's cache, one of these is always true: the value is as new
 as this member's state, or a message about the key is on its way. Four rules make it so:

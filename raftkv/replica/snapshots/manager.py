@@ -56,7 +56,7 @@ class Snapshots(Part):
         """Why no snapshot may be taken now, if that is so (`changes/`)."""
 
         self.code_obstacle: Callable[[], str] = lambda: ""
-        """Returns why user code allows no early snapshot now (`runtime/user_code/early_snapshots.py`)."""
+        """Returns why user code allows no early snapshot now (`runtime/user_code/extra_snapshots.py`)."""
 
         self.kept_from: int | None = None
         """The entries from here on stay in the log, because the archive needs them (`parts/backups.py`)."""

@@ -21,7 +21,7 @@ ACL.
                            of a cluster that has begun anew (`SystemState.history`)
     RAFT.SETTINGS k v ...  new values of settings that all members share
     RAFT.USERS ...         new rules for users (`users.py`)
-    RAFT.GROUPS ...        a change of the groups (`extension.py`)
+    RAFT.GROUPS ...        a change of the groups (`state_hook.py`)
     RAFT.MARK              the members compare their states as of this entry (`parts/consistency_check.py`)
     RAFT.EFFECTS id ...    these durable effects leave the outbox: executed, given up or discarded (`parts/effects.py`)
     RAFT.THEN id write ... the same for one effect, if the write that it has returned succeeds (`effect_results.py`)
@@ -130,7 +130,7 @@ class SystemMachine(SystemState):
         return inside_once(argv) if is_once(argv) else None
 
     def opens_session(self, argv: list[bytes]) -> bool:
-        return opens_session(argv) or self.extension.opens_session(argv)
+        return opens_session(argv) or self.hook.opens_session(argv)
 
     def is_new(self, argv: list[bytes]) -> bool:
         """Whether this correct RAFT.ONCE has not been applied yet, as far as the present state tells."""
@@ -268,7 +268,7 @@ class SystemMachine(SystemState):
             self.apply_record(record)
         else:
             self.raise_version(int(argv[1]))
-        if had_search_of_0_5 and self.version >= GRANTS_SINCE and not self.extension.copies_users():
+        if had_search_of_0_5 and self.version >= GRANTS_SINCE and not self.hook.copies_users():
             self.users.keep_commands_of_0_5(context.index)
         with tolerating_losses(self.format < FORMAT_0_17):
             run_migrations(self.machine, context, before, self.own_version)
@@ -298,7 +298,7 @@ class SystemMachine(SystemState):
         return self.users.change(context.index, argv)
 
     def _change_groups(self, context: Context, position: int, argv: list[bytes]) -> Reply:
-        return self.extension.apply(context, position, argv)
+        return self.hook.apply(context, position, argv)
 
     def _effects_done(self, context: Context, position: int, argv: list[bytes]) -> Reply:
         """Returns the IDs that it has removed. Only the leader reads them, after a discard."""

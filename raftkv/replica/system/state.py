@@ -23,7 +23,6 @@ from raftkv.machine.meter import Meter
 from raftkv.machine.options import Options, Values, as_flag
 from raftkv.machine.schemas.schema import Schemas, later_of
 from raftkv.machine.user_code import UserCode
-from raftkv.replica.system.extension import StateExtension, StoredFields
 from raftkv.replica.system.formats import FORMAT_0_8, FORMAT_0_17, NEWEST_FORMAT
 from raftkv.replica.system.machine_record import (
     UNREACHABLE_VERSION,
@@ -34,6 +33,7 @@ from raftkv.replica.system.machine_record import (
 from raftkv.replica.system.outbox import Outbox
 from raftkv.replica.system.schemas import LoadedSchemas
 from raftkv.replica.system.sessions import Session, SessionLimits, Sessions, without_replies
+from raftkv.replica.system.state_hook import StateHook, StoredFields
 from raftkv.replica.system.users import UserTable
 
 _NIL: Final = msgspec.Raw(msgspec.msgpack.encode(None))
@@ -95,7 +95,7 @@ def history_in(first_slice: bytes) -> bytes:
 
 
 def extension_in(first_slice: bytes) -> StoredFields | None:
-    """Return the `StateExtension.snapshot` in a snapshot."""
+    """Return the `StateHook.snapshot` in a snapshot."""
     return _decode_head(first_slice).stored_fields
 
 
@@ -133,7 +133,7 @@ class SystemState:
         self.users = UserTable()
         self.sessions = Sessions()
         self.outbox = Outbox()
-        self.extension = StateExtension()
+        self.hook = StateHook()
 
     @property
     def history(self) -> bytes:
@@ -289,7 +289,7 @@ class SystemState:
             len(users.texts),
             users.index,
             sessions.key,
-            *(self.extension.snapshot() or (_NIL, _EMPTY)),
+            *(self.hook.snapshot() or (_NIL, _EMPTY)),
             record=self.record,
         )
 
@@ -304,7 +304,7 @@ class SystemState:
             self._use_unrecorded(head.version)
         else:
             self._use_record(head.machine_record, keeps_state=False)
-        self.extension.restore(head.stored_fields)
+        self.hook.restore(head.stored_fields)
         self.settings = head.settings
         self.settings_time_ms = 0
         texts: dict[bytes, bytes] = {}

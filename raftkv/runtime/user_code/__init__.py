@@ -5,7 +5,7 @@ Begin with `watchdog.py`, the thread that notices a blocked event loop.
     read_timeout.py        interrupts a long read
     transition_timeout.py  interrupts a `transition` that hangs
     module_loader.py       imports the modules of extensions in a thread
-    early_snapshots.py     snapshots that keep an edit from changing the past
+    extra_snapshots.py     snapshots that keep an edit from changing the past
     source_check.py        warns before a replay with changed code
     init_check.py          refuses a replay if `init` has kept data
     user_code_health.py    the fields of INFO about user code

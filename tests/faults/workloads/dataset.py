@@ -12,8 +12,8 @@ from typing import NamedTuple
 from raftkv.commands.keys import hash_slot
 from tests.faults.connection import Command, failed
 from tests.faults.workloads.base import PAUSE_S, Workload
+from tests.import_export.content import DAY_MS, PIPELINE, about_keys, ask_all, commands_of, fill
 from tests.integration.cluster import Client
-from tests.migration.content import DAY_MS, PIPELINE, about_keys, ask_all, commands_of, fill
 
 PREFIXES = (b"key:", b"hll:", b"large ")
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from tests.faults.testbed import SLOW_S
 from tests.faults.workloads.base import Workload
+from tests.import_export.content import SHORT_LIVED_S, assert_same_data, fill
 from tests.integration.cluster import Client
-from tests.migration.content import SHORT_LIVED_S, assert_same_data, fill
 from tests.support.migrating import begin, finish, writing
 from tests.support.redis_server import start_redis_server
 

@@ -149,7 +149,7 @@ def test_elements_at_the_limits_between_encodings(redis: RespConnection, ours: M
     redis.call(b"FLUSHALL")
     on_both(redis, ours, b"XADD", b"stream", b"1-1", b"field", b"x" * length)
     on_both(redis, ours, b"DUMP", b"stream")
-    if length not in (16378, 2_097_146):  # such a list avoids listpacks (tests/migration/test_listpack_lengths.py)
+    if length not in (16378, 2_097_146):  # such a list avoids listpacks (tests/import_export/test_listpack_lengths.py)
         on_both(redis, ours, b"RPUSH", b"k", b"x" * length)
         on_both(redis, ours, b"DUMP", b"k")
 

@@ -10,7 +10,7 @@ import os
 from io import BytesIO
 from typing import Any, Final
 
-from raftkv.migration.exporting import export
+from raftkv.import_export.exporting import export
 from raftkv.redis.rdb.exporting import TargetServer
 from raftkv.storage.files import Files
 

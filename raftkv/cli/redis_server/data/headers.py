@@ -11,7 +11,7 @@ from raftkv.errors import InvalidRequest
 
 def is_export(path: str) -> bool:
     """Whether the file has raftkv's mark."""
-    from raftkv.migration.rdb_file import RdbFile
+    from raftkv.import_export.rdb_file import RdbFile
 
     try:
         with RdbFile(path) as file:
@@ -27,7 +27,7 @@ def is_backup(path: str) -> bool:
 
 def date_of(path: str) -> str:
     """Return the date of the data. The modification time is only the fallback, because copying changes it."""
-    from raftkv.migration.rdb_file import RdbFile
+    from raftkv.import_export.rdb_file import RdbFile
 
     date = datetime.fromtimestamp(os.path.getmtime(path), UTC)
     with suppress(InvalidRequest, KeyError, ValueError, OverflowError, OSError), RdbFile(path) as file:

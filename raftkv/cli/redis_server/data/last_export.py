@@ -92,7 +92,7 @@ class LastExport:
 
     def _write(self, snapshot: str, path: str) -> int:
         """Return the number of keys."""
-        from raftkv.migration.exporting import export
+        from raftkv.import_export.exporting import export
 
         files, unfinished = self._files, self._persistence.path(UNFINISHED_EXPORT)
         try:

@@ -68,7 +68,7 @@ class KeyFinder:
 
     def _look_closer(self, argv: list[bytes], database: int, awaited: Container[bytes], written: Written) -> None:
         if self._system_machine.is_system(argv):
-            written.is_all = written.is_all or self._system_machine.extension.may_serve_waiters(argv)
+            written.is_all = written.is_all or self._system_machine.hook.may_serve_waiters(argv)
             argv = self._system_machine.inner(argv) or []
         for inner in commands_inside(self._machine, argv):
             if len(inner) > 1 and inner[0] in self._write_one and inner[1] not in awaited:

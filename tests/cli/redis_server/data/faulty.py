@@ -93,7 +93,7 @@ def install(
 
 def cause_shortages(path):
     from raftkv.cli.redis_server.data.dumps import Dumps
-    from raftkv.migration import exporting
+    from raftkv.import_export import exporting
     from raftkv.runtime.saves import saves
     from raftkv.storage.disk_space import DiskSpace
 
@@ -131,7 +131,7 @@ def hold_saves(path):
 
 
 def disturb_direct_keys(how):
-    from raftkv.migration.direct import StoreKeys
+    from raftkv.import_export.direct import StoreKeys
     from raftkv.replica.snapshots.manager import Snapshots
     from raftkv.replica.snapshots.taker import SnapshotTaker
 

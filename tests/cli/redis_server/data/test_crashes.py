@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from raftkv.migration.rdb_file import RdbFile
+from raftkv.import_export.rdb_file import RdbFile
 from tests.cli.redis_server.data.faulty import HAS_STRUCK
 from tests.cli.redis_server.data.volume import NAMES, Volume, dump_of
 from tests.integration.cluster import ReplyError

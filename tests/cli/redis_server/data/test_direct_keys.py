@@ -1,12 +1,12 @@
-"""Small keys reach the private member without its log (`raftkv/migration/direct.py`)."""
+"""Small keys reach the private member without its log (`raftkv/import_export/direct.py`)."""
 
 import re
 
 import pytest
 
-from raftkv.migration.direct import BATCH_KEYS_MAX
+from raftkv.import_export.direct import BATCH_KEYS_MAX
 from tests.cli.redis_server.data.faulty import HAS_STRUCK
-from tests.migration.files import key, rdb
+from tests.import_export.files import key, rdb
 from tests.redis_machine.rdb.made import length, payload, string, strings
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

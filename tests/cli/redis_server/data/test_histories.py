@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 import pytest
 
-from raftkv.migration.rdb_file import EXPORT_MARK
+from raftkv.import_export.rdb_file import EXPORT_MARK
 from tests.cli.redis_server.data.volume import MANIFEST, NAMES, dump_of
 from tests.integration.cluster import ReplyError
 

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from raftkv.migration.values import PART_BYTES
+from raftkv.import_export.values import PART_BYTES
 from tests.support.forked import run_raftkv
 
 pytestmark = [pytest.mark.processes, pytest.mark.redis, pytest.mark.long]

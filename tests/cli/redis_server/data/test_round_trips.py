@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.import_export.content import DAY_MS, ask_all, assert_equal, commands_of, content, fill
 from tests.integration.cluster import Client, ReplyError
-from tests.migration.content import DAY_MS, ask_all, assert_equal, commands_of, content, fill
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

@@ -11,8 +11,8 @@ import pytest
 
 from raftkv.datadir.redis_files.guard import GUARD
 from raftkv.health.report import read_info
+from tests.import_export.files import rdb
 from tests.integration.cluster import Client, ReplyError
-from tests.migration.files import rdb
 from tests.redis_machine.rdb.made import string
 from tests.support.forked import ForkedProcess, can_fork
 from tests.support.ports import free_ports
