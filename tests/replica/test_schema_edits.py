@@ -252,7 +252,7 @@ def test_the_checksums_of_the_releases(source, schema, change):
     """Every release since 0.6.0 computes this change digest, and 0.16.0 offers this schema."""
     module = imported(source)
     harness = Harness(module.Jobs) if hasattr(module, "Jobs") else Harness(extensions=[module.wallet])
-    harness._write([[b"ROW.PUT", b"k", b'{"note":"x"}']], entry := harness._next_entry())
+    _, entry = harness._log.apply(harness._next_entry, [[b"ROW.PUT", b"k", b'{"note":"x"}']])
     assert entry.digests["row.put"] == change
     assert schema in SystemMachine(harness._machine).loaded_schemas.offered
 
