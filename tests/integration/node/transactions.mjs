@@ -10,6 +10,7 @@ process.stdin.on("end", () => (isOver = true)).resume();
 
 await assert.rejects(client.multi().call("ADD", "lost").call("ADD").exec(), /EXECABORT/);
 await assert.rejects(client.watch("key"), /a command of your own/);
+assert.equal(await client.multi().call("ADD", "unguarded").exec(), null);
 for (let number = 0; !isOver; number++) {
   const word = `node${number}`;
   const replies = await client.multi().call("ADD", word).call("REFUSE", "lost").call("ADD", word).exec();
