@@ -29,5 +29,5 @@ def test_a_stemmer_of_another_version_is_refused(monkeypatch):
     stems.check_library()
     older = stems.Stemmer("porter")
     monkeypatch.setattr(stems, "_stemmer", lambda language: older.stemWord)
-    with pytest.raises(ImportError, match=r"'ad' instead of 'add'.*install \w+ 3\.1"):
+    with pytest.raises(ImportError, match=r"'ad' instead of 'add'.*install PyStemmer 3\.2"):
         stems.check_library()

@@ -2,19 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Final
 
-if sys.version_info < (3, 15):
-    from Stemmer import Stemmer
-
-    _LIBRARY = "PyStemmer"
-else:  # PyStemmer has no wheel for it. This has the same algorithms in Python
-    from snowballstemmer import stemmer as Stemmer
-
-    _LIBRARY = "snowballstemmer"
+from Stemmer import Stemmer
 
 _STEMMED_BYTES_MAX: Final = 64
 _CACHED_STEMS: Final = 10_000
@@ -23,7 +15,7 @@ _SAMPLES: Final = {
     "english": {"added": "add", "international": "internat", "organizations": "organiz"},
     "dutch": {"huizen": "huis"},
     "finnish": {"python": "pytho"},
-    "french": {"malais": "malais"},
+    "french": {"malais": "malais", "z'amis": "amis"},
     "german": {"einzeln": "einzel"},
     "romanian": {"relație": "rel"},
     "swedish": {"systemet": "system"},
@@ -53,7 +45,7 @@ def check_library() -> None:
     for language, samples in _SAMPLES.items():
         for word, expected in samples.items():
             if (stem := _stemmer(language)(word)) != expected:
-                raise ImportError(f"the stem of {word!r} is {stem!r} instead of {expected!r}: install {_LIBRARY} 3.1")
+                raise ImportError(f"the stem of {word!r} is {stem!r} instead of {expected!r}: install PyStemmer 3.2")
 
 
 check_library()
