@@ -102,7 +102,9 @@ def call_with_signal(client, step):
     """Raise at the `step`th place at which a signal handler can run. Returns whether the call has that many."""
     steps = itertools.count()
 
-    def interrupt(frame, event, _):
+    def interrupt(frame, event, function):
+        if event == "c_return" and function.__name__ == "__enter__":  # no handler runs before the block has begun
+            return
         if event in ("call", "c_return") and next(steps) == step:
             raise TimeoutError
 

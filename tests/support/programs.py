@@ -74,7 +74,9 @@ REQUIREMENTS = {
     "promtool": Requirement("promtool", "promtool", "promtool --version", apt="prometheus", conda="prometheus"),
     "openssl": Requirement("openssl", "openssl", "openssl version", apt="openssl", conda="openssl"),
     "age": Requirement("age", "age age-keygen", "age --version", apt="age", conda="age"),
-    "node": Requirement("Node.js 20+ with npm", "node npm", "node --version | grep '^v[2-9][0-9]'", conda="nodejs=22"),
+    "node": Requirement(
+        "Node.js 26+ with npm", "node npm", "node --version | grep -E '^v(2[6-9]|[3-9][0-9])'", conda="nodejs=26"
+    ),
     "etcd": Requirement("etcd", "etcd", "etcd --version", apt="etcd-server", conda="etcd"),
     "helm": Requirement("helm", "helm", "helm version", conda="kubernetes-helm=4"),
     "minio": Requirement("minio", "minio", "minio --version", conda="minio-server"),

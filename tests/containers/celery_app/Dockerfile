@@ -1,4 +1,4 @@
-FROM python:3.12-slim-bookworm
+FROM python:3.15-slim-bookworm
 COPY constraints.txt tests/containers/celery_app/jobs.py /app/
 WORKDIR /app
 # kombu imports packaging without requiring it.

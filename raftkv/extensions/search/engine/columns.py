@@ -102,7 +102,7 @@ class Column:
         if count <= len(self.present) and self.present[count - 1] == count - 1:
             return rows
         present = self.present_rows(count)
-        slots = np.full(count, -1)
+        slots: Integers = np.full(count, -1)
         slots[present] = np.arange(len(present))
         return slots[rows]
 
