@@ -86,7 +86,7 @@ def _check_schema(source: Source, machine_for: MachineFor) -> None:
 def restore_replayed(replay: Replay, member: NewMember, flags: list[str], extension_flags: Sequence[str] = ()) -> None:
     """The same from a state that was replayed."""
     meta, state = replay.meta, replay.state
-    typer.echo(f"the newest write of this moment: {described(meta.taken_ms)}")
+    typer.echo(f"the newest write of this moment: {described(meta.archived_ms)}")
     with spinner("writing the data directory"):
         # Members that were restored to different states get different ids, so they refuse each other.
         digest = sum(chain(state.system_machine.digests(), state.machine.digests())) % 2**256

@@ -10,7 +10,8 @@ taken them. So with several groups, each entry also has a moment, in microsecond
 So an entry has a later moment than all that have led to it, and the entries up to any moment are a state that failures
 could have left. Order that only a client knows, through two members, is kept as exactly as the clocks agree.
 
-Moments follow the fastest clock. The archive takes them for dates. Commands never see them.
+Moments follow the fastest clock. The archive takes them for dates. Commands never see them. With one
+group, an entry has a moment only if its stored date lags behind the present (`log_time.py`).
 """
 
 from __future__ import annotations
@@ -29,6 +30,10 @@ AHEAD_MS_MAX: Final = 3_600_000
 years would spoil the dates of the archive for years."""
 
 
+def last_moment_of(date_ms: int) -> int:
+    return (date_ms + 1) * US_PER_MS - 1
+
+
 class MomentClock:
     def __init__(self, time: LogTime, links: Outbound, date_ms: Callable[[], int]) -> None:
         """`date_ms`: returns the best wall-clock time that this member knows."""
@@ -42,7 +47,7 @@ class MomentClock:
     @property
     def applied_us(self) -> int:
         """The moment of the last applied entry. See `state.moment_of_batch`."""
-        return self._time.applied_moment_us or (self._time.applied_date_ms + 1) * US_PER_MS - 1
+        return self._time.applied_moment_us or last_moment_of(self._time.applied_date_ms)
 
     @property
     def now_us(self) -> int:

@@ -36,6 +36,7 @@ from raftkv.replica.deferral import estimated_cost
 from raftkv.replica.events import MessagesSkipped
 from raftkv.replica.forwarding.remote_replies import RemoteResponder
 from raftkv.replica.guards import Guards
+from raftkv.replica.moments import last_moment_of
 from raftkv.replica.pace import Pace
 from raftkv.replica.part import Applied, Part, ReplicaContext, Tick
 from raftkv.replica.parts.blocking.queue import WaitingQueue
@@ -343,8 +344,11 @@ class Proposer(Part):
         batch = Batch(time_ms, seed, commands, databases, system, date_ms, waiters or [], origins, lag_ms)
         if only_if is not None and not only_if(batch):
             return 0
+        present_ms = date_ms + self._state.context_lag_ms(lag_ms)
         if self.group.named_group:
-            batch.moment_us = self.group.moments.stamp(date_ms)
+            batch.moment_us = self.group.moments.stamp(present_ms)
+        elif present_ms != date_ms:  # the archive must agree with stream IDs and TIME
+            batch.moment_us = last_moment_of(present_ms)
         if self._admission.memory_is_full and self._admission.machine_checks_memory:
             batch.memory_is_full = True
             batch.has_automatic_limit = self._admission.has_automatic_limit

@@ -33,7 +33,7 @@ from raftkv.raft.node import Node
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.changes.chain import ChangeChain, Digests
 from raftkv.replica.log_time import ROUNDING_MS, LogTime
-from raftkv.replica.moments import US_PER_MS
+from raftkv.replica.moments import US_PER_MS, last_moment_of
 from raftkv.replica.snapshots.slices import Slices, restore
 from raftkv.replica.system.formats import FORMAT_0_6, FORMAT_0_17
 from raftkv.replica.system.machine import SystemMachine
@@ -93,8 +93,8 @@ def date_of(entry: Entry) -> int:
 
 
 def moment_of_batch(batch: Batch) -> int:
-    """An entry of a cluster with one group has no moment. It counts as the last one of its date."""
-    return batch.moment_us or ((batch.date_ms or batch.time_ms) + 1) * US_PER_MS - 1
+    """An entry without a moment counts as the last one of its date."""
+    return batch.moment_us or last_moment_of(batch.date_ms or batch.time_ms)
 
 
 class ReplicatedState:
@@ -337,6 +337,11 @@ class ReplicatedState:
     def date_lag_ms(self) -> int:
         """`Context.date_lag_ms` as of the last applied entry."""
         return self.context_lag_ms(self.time.applied_date_lag_ms)
+
+    @property
+    def present_ms(self) -> int:
+        """On the leader: the `Context.date_ms` of an entry that it would propose now."""
+        return self.time.date_ms + self.context_lag_ms(self.time.date_lag_ms)
 
     def read_context(self, databases: Mapping[int, int]) -> ReadContext:
         time, lag_ms = self.time, self.date_lag_ms

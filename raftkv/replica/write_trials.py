@@ -173,7 +173,7 @@ class WriteTrials:
             index=node.log.last_index + 1,
             term=node.term,
             time_ms=state.time.now_ms,
-            date_ms=state.time.date_ms,
+            date_ms=state.present_ms,
             seed=self._count,
             members=state.voters,
             session=int(command[1]) if self._system_machine.inner(command) else 0,

@@ -11,7 +11,7 @@
 <date> is the date of entry <last>. <made> is when the member (here 2) wrote the file. Both are Unix times in
 milliseconds. So no two files get the same name, and no file is ever overwritten. A file gets its name when it is
 complete and durable. The name of an encrypted file ends with .age. Members read only names, so they need no secret key.
-With several groups, the moment of an entry counts as its date (`replica/moments.py`).
+If an entry has a moment, that counts as its date (`replica/moments.py`).
 
 Members need no lock. If two of them write at once, their files overlap, and readers skip what they have already read.
 

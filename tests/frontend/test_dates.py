@@ -3,6 +3,7 @@
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.replica.state import date_of
 from tests.support.cluster import Cluster
 
 HOUR_MS = 3_600_000
@@ -44,6 +45,16 @@ def test_stream_ids_and_time_follow_the_clock_after_elections(cluster, ahead_ms)
     assert 0 <= int(added.split(b"-")[0]) - now_ms <= 1
     assert client.ask(f"XRANGE s {now_ms} +") == [[added, [b"f", b"v"]]]
     assert client.ask("PEXPIRETIME lock") == expiry_ms
+
+
+@pytest.mark.parametrize("ahead_ms", [60, -60])
+def test_the_archive_dates_an_entry_like_its_stream_id(cluster, ahead_ms):
+    client, leader = cluster.connect(), cluster.replicas[1]
+    client.ask("SET a 1")
+    set_clocks(cluster, ahead_ms)
+    added_ms = int(client.ask("XADD s * f v").split(b"-")[0])
+    [entry] = leader.node.log.slice(leader.applied, leader.applied, 1, 1000)
+    assert date_of(entry) == leader.state.meta(entry.term, "").archived_ms == added_ms
 
 
 def test_scripts_get_new_microseconds_from_a_leader_whose_clock_is_behind(cluster):

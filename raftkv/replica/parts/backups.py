@@ -105,7 +105,7 @@ class Backups(Part):
                 self.group.links.send(peer, message)
 
     def _new_plan(self) -> BackupPlan:
-        node, plan, now_ms = self.group.node, self.plan, self.group.state.time.date_ms
+        node, plan, now_ms = self.group.node, self.plan, self.group.state.present_ms
         offers = {
             member: offer
             for member, (offer, heard_ms) in self._offers.items()
