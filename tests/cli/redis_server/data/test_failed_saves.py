@@ -147,8 +147,13 @@ def test_a_member_whose_directory_was_emptied_saves_its_data(volume, rescue, has
     server("SET", "key", 1)
     if has_snapshot:
         server("RAFT.SNAPSHOT", "NOW")
-    for path in volume.path.iterdir():
-        shutil.rmtree(path)
+
+    def is_emptied():  # a member that has just started still creates files
+        for path in volume.path.iterdir():
+            shutil.rmtree(path, ignore_errors=True)
+        return not any(volume.path.iterdir())
+
+    wait_until("the directory is empty", is_emptied)
     {"save": lambda: server("SAVE"), "fetch": lambda: server.fetch(volume / "dump.rdb"), "stop": server.stop}[rescue]()
     server.kill()
     refused = volume.server()
