@@ -71,4 +71,4 @@ def test_characters_have_the_same_properties_in_every_python():
     properties = [
         (_case_variants(each), [test(each) for test in _CLASSES.values()]) for each in map(chr, range(1 << 17))
     ]
-    assert zlib.crc32(ascii(properties).encode()) == 1275045641
+    assert zlib.crc32(ascii(properties).encode()) == 3917993849

@@ -58,7 +58,7 @@ def _recased(character: str, change: Callable[[str], str]) -> str:
 def _case_variants(character: str) -> str:
     folded = _recased(character, str.casefold)
     upper = _recased(folded, str.upper)
-    return character + folded + (upper if upper.casefold() == folded else "")
+    return character + folded + (upper if upper.casefold() == folded else folded)
 
 
 _CLASSES: Final[dict[str, CharacterTest]] = {
