@@ -7,6 +7,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["asyncio"]  # members import this module, but need no asyncio
+
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine

@@ -26,8 +26,8 @@ _RAISED_BYTES_MIN: Final = MIB
 _HEADROOM_BYTES: Final = 64 * MIB
 """The addition stops this far below the member's memory, because the given value may already allow for the process."""
 
-_SMALL_LIMIT_BYTES: Final = 96 * MIB
-_SMALL_LIMIT_SHARE: Final = 0.75
+_SMALL_LIMIT_BYTES: Final = 104 * MIB
+_SMALL_LIMIT_SHARE: Final = 13 / 16
 """The addition may always reach this limit, or this share of the memory if that is less. With the whole headroom, an
 empty member in a small container would refuse all writes."""
 

@@ -132,7 +132,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "maxmemory",
-        "covers the whole process, which uses about 70 MB when empty. Eviction stops at three quarters of the space "
+        "covers the whole process, which uses about 85 MB when empty. Eviction stops at three quarters of the space "
         "that the limit leaves for data",
         "eviction cannot help if something else fills the memory",
     ),

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 from contextlib import closing
 
 import pytest
@@ -62,7 +63,7 @@ def test_the_addition_to_a_directive_has_the_same_bound(given_bytes, limit_bytes
 
 @pytest.mark.parametrize(
     ("memory_mib", "given_mib", "limit_mib"),
-    [(100, 50, 75), (128, 1, 96), (128, 64, 96), (128, 110, 110), (150, 64, 96), (160, 64, 96), (161, 64, 97)],
+    [(96, 50, 78), (128, 1, 97), (128, 64, 104), (128, 110, 110), (150, 64, 104), (168, 64, 104), (169, 64, 105)],
 )
 def test_the_addition_leaves_room_for_data_in_little_memory(memory_mib, given_mib, limit_mib, monkeypatch):
     monkeypatch.setattr(memory_limit, "available_bytes", lambda: memory_mib * MIB)
@@ -89,14 +90,17 @@ def test_a_member_in_128_mib_takes_writes(volume, source):
         server("CONFIG", "SET", "maxmemory", "64mb")
     for _ in range(150):
         assert server("SET", "key", os.urandom(100_000)) == b"OK"
-    assert int(info_of(server)["maxmemory_configured"]) == 96 * MIB
+    assert int(info_of(server)["maxmemory_configured"]) == 104 * MIB
     assert int(info_of(server)["mem_not_counted_for_evict"]) < 3 * MIB
 
 
 @pytest.mark.long
 @pytest.mark.processes
-@pytest.mark.parametrize(("keys", "value_bytes"), [(5000, 1000), (120_000, 34)])
-def test_a_dump_of_5_mb_starts_in_128_mib(volume, keys, value_bytes):
+@pytest.mark.parametrize(
+    ("keys", "value_bytes"), [(5000, 1000), (120_000 if sys.version_info < (3, 14) else 60_000, 34)]
+)
+def test_a_small_dump_starts_in_128_mib(volume, keys, value_bytes):
+    """Newer Pythons need more memory for the program itself."""
     (volume / "dump.rdb").write_bytes(dump_of(**{str(number): os.urandom(value_bytes) for number in range(keys)}))
     server = volume.server("--maxmemory", "64mb", memory_bytes=128 * MIB).ready()
     assert server("SET", "key", 1) == b"OK"
