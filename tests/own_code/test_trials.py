@@ -275,6 +275,27 @@ def findings_in(code):
     return [*refusals_at_load(machine), *(each for write in writes for each in write.suspected)]
 
 
+LAZY = """
+__lazy_modules__ = ["lazy_prices"]
+import raftkv
+from lazy_prices import price
+
+class Shop(raftkv.Machine):
+    total: int = 0
+
+    @raftkv.write
+    def buy(self) -> int:
+        self.total += price()
+        return self.total
+"""
+
+
+def test_a_write_may_be_the_first_use_of_a_lazy_import(tmp_path, monkeypatch):
+    (tmp_path / "lazy_prices.py").write_text("def price(): return 7")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert Harness(imported(tmp_path, LAZY).Shop).call("BUY") == 7
+
+
 @pytest.mark.slow
 def test_no_example_and_no_class_of_the_manual_has_a_finding(tmp_path):
     paths = (

@@ -117,7 +117,8 @@ class _Attributes(ShallowCopy):
     def _is_first_use(self, name: str, value: object) -> bool:
         """Whether an import or a `cached_property` has set the attribute."""
         is_cached = type(inspect.getattr_static(type(self._owner), name, None)) is cached_property
-        return issubclass(type(value), ModuleType) or (is_cached and name not in self._content)
+        was_lazy = type(self._content.get(name)).__name__ == "lazy_import"  # the `lazy` statement of Python 3.15
+        return issubclass(type(value), ModuleType) or was_lazy or (is_cached and name not in self._content)
 
     def write(self, content: Any) -> None:
         namespace = self._namespace
