@@ -1,9 +1,12 @@
 """A subscriber gets every message, in the order of each connection, or loses its own connection."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from raftkv.commands.replies import OK
 from raftkv.frontend.parts.pubsub import ordering, publishing, send_queue
+from raftkv.settings import DEFAULTS
 from raftkv.wire.peer import MessagesBeforeForward, MessagesBeforeReply, Publications, PublicationsDelivered
 from tests.support.bad_members import fill
 from tests.support.cluster import FakeLinks
@@ -491,3 +494,16 @@ def test_every_member_delivers_what_redis_delivers(make_cluster, redis_port, sha
         assert received(subscriber) == []
         subscriber.connection.close("test is over")
         cluster.run()
+
+
+def test_giving_up_on_a_restarted_member_does_not_end_its_new_stream():
+    delivered = []
+    member = SimpleNamespace(settings=DEFAULTS, now_ms=lambda: 0)
+    order = ordering.Ordering(member, delivered.append, ordering.do_nothing)
+    order.add(ordering.MessageRange((), position=(5, 100, 1)))
+    order.add(ordering.MessageRange((), position=(ordering.LOG, 0, 1), after=[(5, 200, 1)]))
+    order.drop_held()
+    assert order.has_reached((5, 200, 1))
+    assert not order.has_reached((5, 200, 2))
+    order.add(ordering.MessageRange((), position=(5, 200, 2)))
+    assert order.has_reached((5, 100, 2))

@@ -30,6 +30,9 @@ LOG: Final = 0
 EVERYBODY: Final = 2**63
 """As `MessageRange.connected_until_ms`."""
 
+_ENDED: Final = 2**63
+"""The position in the stream of an instance that has a successor."""
+
 
 def do_nothing() -> None:
     pass
@@ -94,8 +97,7 @@ class Ordering:
     def has_reached(self, position: StreamPosition) -> bool:
         """Whether nothing up to this position of a stream is still to be delivered."""
         source, instance, count = position
-        reached = self._reached.get((source, instance))
-        if reached is not None and (reached >= count or self._instances.get(source, instance) != instance):
+        if self._reached.get((source, instance), -1) >= count:
             return True
         held = self.held.get(source)
         if held and (source, instance, 0) <= held[0][0].position <= position:
@@ -147,7 +149,8 @@ class Ordering:
     def _pass_on(self, delivery: MessageRange) -> None:
         """A frame that was sent again may have arrived before."""
         source, instance, count = delivery.position
-        self._instances[source] = instance
+        if (previous := self._instances.setdefault(source, instance)) != instance:
+            self._instances[source], self._reached[source, previous] = instance, _ENDED
         if 0 < count <= self._reached.setdefault((source, instance), 0):
             delivery.publications, delivery.is_gap = (), False
         elif count:
