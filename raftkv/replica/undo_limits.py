@@ -21,8 +21,8 @@ from raftkv.machine.undo import WRITES_UNDONE, Undoing
 from raftkv.replica.request import Request, Requester, SharedResponder, names_of
 from raftkv.replica.state import ReplicatedState
 
-PAUSE_FACTOR: Final = 20
-"""With UNDOS_MAX, and the snapshot after each undo, one client gets about a quarter of the time at most."""
+PAUSE_FACTOR: Final = 40
+"""The snapshot after an undo can take a few times as long as the undo. Together, they get about a tenth of the time."""
 
 UNDOS_MAX: Final = 3
 """A connection may be the only one of an application, so a single bad job must not stop its others."""
