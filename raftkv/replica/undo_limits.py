@@ -22,7 +22,7 @@ from raftkv.replica.request import Request, Requester, SharedResponder, names_of
 from raftkv.replica.state import ReplicatedState
 
 PAUSE_FACTOR: Final = 40
-"""The snapshot after an undo can take a few times as long as the undo. Together, they get about a tenth of the time."""
+"""This is high because each undo is followed by a snapshot, which can take several times as long as the undo."""
 
 UNDOS_MAX: Final = 3
 """A connection may be the only one of an application, so a single bad job must not stop its others."""

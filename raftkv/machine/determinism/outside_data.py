@@ -221,7 +221,8 @@ class OutsideData:
         self._add_attributes(None, function.__globals__, self.names)
         self._add("a default value", (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()))
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-            if name != "__classdict__":  # for lazy annotations. Libraries cache in a class's namespace
+            # From Python 3.14 on, annotations refer to their class's namespace, in which libraries keep caches.
+            if name != "__classdict__":
                 self._add_copy(_Slot(name, cell, vars(CellType)["cell_contents"]))
 
     def _visit_own(self, value: Any) -> None:

@@ -31,7 +31,7 @@ EVERYBODY: Final = 2**63
 """As `MessageRange.connected_until_ms`."""
 
 _ENDED: Final = 2**63
-"""The position in the stream of an instance that has a successor."""
+"""A position beyond all messages. A stream has reached it once its member has restarted."""
 
 
 def do_nothing() -> None:
