@@ -170,7 +170,7 @@ class ClientConnection(FastPathClient, SheddableClient):
         """The client has closed its sending side. It still gets all its replies."""
         self.ending = True
         self._unread = False
-        if self.busy or self.queued or self.parser.pending:
+        if self.busy or self.queued or self.parser.pending or self.held is not None:
             return  # this method is called again when they are done
         if self.has_unsent:
             self.close_when_sent = True

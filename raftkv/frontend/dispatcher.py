@@ -57,7 +57,7 @@ from raftkv.frontend.deferred_messages import (
 from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, UNFINISHED, ForMachine, NoReply
 from raftkv.frontend.parts.audit import AuditedCommand
-from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS
+from raftkv.frontend.parts.pubsub.confirmations import SUBSCRIPTION_COMMANDS, WHILE_UNCONFIRMED
 from raftkv.frontend.parts.staleness import max_lag_ms
 from raftkv.frontend.parts.tracking import Tracking
 from raftkv.frontend.preparation import may_publish
@@ -79,6 +79,7 @@ from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.replica.request import BYTES_PER_COST
 from raftkv.settings import HttpSettings, join_address
 from raftkv.wire.limits import command_bytes
+from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_parse import TooLarge
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
@@ -199,6 +200,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         client = self.client
         pause, table = client.frontend.pause, client.frontend.commands
         self.began_in_transaction = client.transaction is not None
+        unconfirmed, client.held = client.held, None  # the output of earlier pipelines precedes the slots
+        self.must_confirm = unconfirmed is not None
         while self.position < len(commands) and not self.is_over:
             argv = commands[self.position]
             if self.deferred_bytes and (
@@ -208,7 +211,8 @@ class Dispatcher(msgspec.Struct, eq=False):
             spec = table.get(argv[0])
             if spec is None or spec.is_divided:
                 spec = table.spec_of(argv)
-            if self.must_confirm and (spec is None or spec.name not in SUBSCRIPTION_COMMANDS):
+            if self.must_confirm and (spec is None or spec.name not in WHILE_UNCONFIRMED):
+                client.busy = not self.position  # the next confirmation resumes it
                 break
             if pause.until_ms and pause.stops(spec, argv, self._queued):
                 self._pause()
@@ -231,10 +235,16 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self.position += 1
             else:
                 self._take_single(spec, argv)
-        if self.must_confirm and not (client.busy or client.closed):
-            slots, self.slots = self.slots, ReplySlots()
-            client.frontend.confirmations.confirm(client, partial(client.show, slots, client.resp3))
+        if self.must_confirm:
+            self._hold_replies(unconfirmed)
         return len(commands) if client.closed or client.close_when_sent else self.position
+
+    def _hold_replies(self, unconfirmed: bytearray | None) -> None:
+        client = self.client
+        client.held = unconfirmed
+        if self.slots and not (client.busy or client.closed):
+            slots, self.slots = self.slots, ReplySlots()
+            client.frontend.confirmations.confirm(client, b"".join([encode(reply, client.resp3) for reply in slots]))
 
     # ---- what becomes of a command
 
@@ -331,7 +341,7 @@ class Dispatcher(msgspec.Struct, eq=False):
             client.tracking.on_command(spec, argv, self._queued)
         if spec.subcommands:
             self.cost += SUBCOMMAND_COST
-        if self._changes_subscriptions(spec) and frontend.confirmations.must_wait:
+        if self._changes_subscriptions(spec) and (self.must_confirm or frontend.confirmations.must_wait):
             self.must_confirm, client.held = True, bytearray()
             self.cost += NAME_COST * len(argv)
         reply = handler(spec, argv)

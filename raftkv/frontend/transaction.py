@@ -461,7 +461,7 @@ class TransactionRequest(InternalRequest):
         self.client.end_transaction()
         confirmations = self.client.frontend.confirmations
         if has_subscriptions(self._transaction) and confirmations.must_wait:
-            confirmations.confirm(self.client, answer)
+            confirmations.confirm_transaction(self.client, answer)
             return
         held = self.client.take_held()
         answer()

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from raftkv.commands.replies import OK, Push, Simple
-from raftkv.frontend.parts.pubsub import broadcast
+from raftkv.frontend.parts.pubsub import broadcast, confirmations
 from raftkv.frontend.parts.pubsub.confirmations import WAIT_MS_MAX
-from raftkv.wire.peer import FOR_CONFIRMATIONS, FOR_SUBSCRIBERS, CountsQuery
+from raftkv.wire.peer import FOR_CONFIRMATIONS, FOR_SUBSCRIBERS, CountsQuery, CountsReply
 from tests.support.cluster_nodes import call, words_of
 from tests.support.replies import says
 
@@ -95,6 +97,100 @@ def test_a_pipeline_takes_one_round_trip_and_keeps_its_order(three):
     assert (last, message, written) == (Push([b"subscribe", b"c", 201]), Push([b"message", b"7", b"early"]), OK)
 
 
+@pytest.mark.parametrize("is_resp3", [False, True])
+@pytest.mark.parametrize(
+    "earlier", [["SUBSCRIBE b"], ["UNSUBSCRIBE"], ["UNSUBSCRIBE", "PING"], ["PSUBSCRIBE b", "SUBSCRIBE"]]
+)
+def test_a_subscription_does_not_wait_for_earlier_confirmations(three, make_cluster, earlier, is_resp3):
+    """Celery subscribes to each result, and sends the task without waiting. A single member has the same output."""
+    outputs = []
+    for cluster in (make_cluster(), three):
+        client, publisher = cluster.connect(resp3=is_resp3), cluster.connect()
+        client.ask("SUBSCRIBE a")
+        links = SlowLinks(cluster, 3)
+        for line in (*earlier, "SUBSCRIBE c"):
+            send(client, line)
+            call(publisher, "PUBLISH a between")
+        assert call(publisher, "PUBLISH c result") == 1
+        assert client.is_silent == (cluster is three)
+        links.flow()
+        outputs.append(received(client))
+    assert outputs[0] == outputs[1]
+
+
+def test_each_confirmation_waits_for_its_own_counts_only(three):
+    client, links = three.connect(), SlowLinks(three, 3)
+    for line in ("SUBSCRIBE a", "SUBSCRIBE b"):
+        send(client, line)
+    first, second = (each for each in links.kept if isinstance(each[1], CountsReply))
+    for reply, confirmation in ((first, [b"subscribe", b"a", 1]), (second, [b"subscribe", b"b", 2])):
+        links.kept = [reply]
+        links.flow()
+        assert received(client) == [confirmation]
+
+
+@pytest.mark.parametrize("lines", [["SET k 1"], ["GET k"], ["MULTI", "SET k 1", "EXEC"], ["RESET"], ["NONSENSE"]])
+def test_other_commands_wait_for_all_confirmations(three, lines):
+    client, other = three.connect(), three.connect()
+    client.ask("SUBSCRIBE a")
+    links = SlowLinks(three, 3)
+    for line in ("UNSUBSCRIBE a", "UNSUBSCRIBE b", *lines):
+        send(client, line)
+    assert client.is_silent
+    assert call(other, "GET k") is None
+    links.flow()
+    first, second, *replies = received(client)
+    assert (first, second) == ([b"unsubscribe", b"a", 0], [b"unsubscribe", b"b", 0])
+    assert len(replies) == len(lines)
+
+
+def test_a_client_that_has_closed_its_sending_side_gets_its_confirmations(three):
+    client, links = three.connect(), SlowLinks(three, 3)
+    send(client, "SUBSCRIBE a")
+    client._socket.shutdown(socket.SHUT_WR)
+    three.advance(100)
+    links.flow()
+    assert client.receive() == [b"subscribe", b"a", 1]
+    assert client.is_closed
+
+
+def test_confirmations_do_not_pile_up(three, monkeypatch):
+    monkeypatch.setattr(confirmations, "HELD_BYTES_MAX", 200)
+    client, links = three.connect(), SlowLinks(three, 3)
+    for number in range(20):
+        send(client, f"SUBSCRIBE {number}")
+    assert client.connection.unread_bytes < 300
+    while links.kept:
+        links.flow()
+    assert received(client) == [[b"subscribe", b"%d" % number, number + 1] for number in range(20)]
+
+
+def test_a_pause_keeps_the_confirmations(three):
+    client, other, links = three.connect(), three.connect(), SlowLinks(three, 3)
+    send(client, "SUBSCRIBE a")
+    assert call(other, "CLIENT PAUSE 200") == OK
+    send(client, "SUBSCRIBE b")
+    links.flow()
+    assert received(client) == [[b"subscribe", b"a", 1]]
+    three.advance(300)
+    links.flow()
+    assert received(client) == [[b"subscribe", b"b", 2]]
+
+
+@pytest.mark.parametrize("lines", [["SUBSCRIBE b", "SUBSCRIBE a"], ["MULTI", "SET k 1", "SUBSCRIBE a", "EXEC"]])
+def test_the_next_incarnation_confirms(three, make_cluster, lines):
+    client, new = three.connect(resp3=True), make_cluster()
+    SlowLinks(three, 3)
+    for line in (*lines, "ECHO last"):
+        send(client, line)
+    for connection in three.client_port.release_clients():
+        new.client_port.adopt(connection)
+    new.advance(20)
+    assert new.connect().ask("PUBLISH a hello") == 1
+    *replies, last, message = received(client)
+    assert (len(replies), last, message) == (len(lines), b"last", Push([b"message", b"a", b"hello"]))
+
+
 @pytest.mark.parametrize("more", [[], ["SET a 1"]])
 def test_a_transaction_waits_too(three, more):
     client, links = three.connect(at=3), SlowLinks(three, 3)
@@ -158,4 +254,4 @@ def test_held_messages_count_against_the_output_limit(three):
     for _ in range(5):
         publisher.call(b"PUBLISH", b"a", b"x" * 50_000)
     assert client.connection.closed
-    assert not three.frontend.confirmations._waiting
+    assert not three.frontend.confirmations._unconfirmed

@@ -6,13 +6,16 @@
 So PUBLISH counts a confirmed subscriber at every member, and in every script. All subscriptions of one pass of the
 event loop share the round trip. Nobody waits for a member without a link, or for one that is *late*: it has left a
 query unanswered for `WAIT_MS_MAX`.
+
+Only the client's output waits. Its further subscriptions take effect at once, because libraries such as Celery do not
+wait for the confirmation before they cause a message.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from itertools import takewhile
+from functools import partial
 from typing import Any, Final, Protocol, Self
 
 from raftkv.frontend.part import FrontendPart, PartClient
@@ -21,10 +24,16 @@ from raftkv.wire.peer import FOR_CONFIRMATIONS, CountsQuery, CountsReply
 
 WAIT_MS_MAX: Final = 1000
 
+HELD_BYTES_MAX: Final = 1024 * 1024
+"""With more held output, a client's next commands wait, too."""
+
 _QUERIES_SINCE: Final = 12
 """The first protocol version with these messages."""
 
 SUBSCRIPTION_COMMANDS: Final = frozenset(f"{kind}{un}subscribe" for kind in ("", "p", "s") for un in ("", "un"))
+
+WHILE_UNCONFIRMED: Final = SUBSCRIPTION_COMMANDS | {"ping"}
+"""The commands that need not wait for earlier confirmations. Libraries put health checks between subscriptions."""
 
 
 class ConfirmedClient(PartClient, Protocol):
@@ -51,19 +60,49 @@ class Confirmations(FrontendPart[ConfirmedClient]):
         self._unsent: set[int] = set()
         """The members to which the last query has not been sent yet."""
 
-        self._waiting: dict[ConfirmedClient, tuple[int, Callable[[], object]]] = {}
-        """Client -> its query, and what answers it. The oldest comes first."""
+        self._queries: deque[tuple[int, Callable[[], None]]] = deque()
+        """The number of each open query, and what to call when it is answered."""
+
+        self._unconfirmed: dict[ConfirmedClient, int] = {}
+        """Client -> the size of its held output, up to the last confirmation."""
+
+        self._transactions: dict[ConfirmedClient, Callable[[], object]] = {}
+        """Client -> what answers its EXEC."""
 
         self._is_due = False
 
-    def confirm(self, client: ConfirmedClient, answer: Callable[[], object]) -> None:
-        """Call `answer` when the other members have the present counts. Until then, the client is busy, and its
-        messages are held."""
-        self._begin_query()
-        client.busy = True
+    def confirm(self, client: ConfirmedClient, replies: bytes) -> None:
+        """Send `replies` when the other members have the present counts. Later messages are held behind them."""
+        held = client.held = client.held or bytearray()
+        held += replies
+        client.busy = len(held) > HELD_BYTES_MAX
+        self._begin_query(partial(self._send_held, client, len(held) - self._unconfirmed.get(client, 0)))
+        self._unconfirmed[client] = len(held)
+
+    def _send_held(self, client: ConfirmedClient, size_bytes: int) -> None:
+        if client not in self._unconfirmed or client.held is None:
+            return
+        self._unconfirmed[client] -= size_bytes
+        if self._unconfirmed[client]:
+            data = bytes(client.held[:size_bytes])
+            del client.held[:size_bytes]
+        else:
+            del self._unconfirmed[client]
+            data = client.take_held()
+        client.finish(data)
+
+    def confirm_transaction(self, client: ConfirmedClient, answer: Callable[[], object]) -> None:
+        """Like `confirm`, for a busy client whose reply may be too long to be encoded at once. `answer` sends it."""
         client.held = client.held or bytearray()
-        self._waiting[client] = self._number, answer
-        self.wake()
+        self._transactions[client] = answer
+        self._begin_query(partial(self._answer_transaction, client))
+
+    def _answer_transaction(self, client: ConfirmedClient) -> None:
+        if (answer := self._transactions.pop(client, None)) is not None:
+            held = client.take_held()
+            answer()
+            if held:
+                client.send_message(held)
 
     @property
     def must_wait(self) -> bool:
@@ -73,9 +112,11 @@ class Confirmations(FrontendPart[ConfirmedClient]):
     def _is_late(self, unanswered: deque[tuple[int, int]]) -> bool:
         return bool(unanswered) and self.member.now_ms() - unanswered[0][1] >= WAIT_MS_MAX
 
-    def _begin_query(self) -> None:
+    def _begin_query(self, then: Callable[[], None]) -> None:
         """Only the last query of a pass is sent. Its reply stands for the earlier ones, too."""
         self._number += 1
+        self._queries.append((self._number, then))
+        self.wake()
         for peer_id, unanswered in self._unanswered.items():
             if not self._is_late(unanswered):
                 unanswered.append((self._number, self.member.now_ms()))
@@ -116,22 +157,21 @@ class Confirmations(FrontendPart[ConfirmedClient]):
 
     def on_tick(self, now_ms: int) -> bool:  # noqa: ARG002
         self._release()
-        return bool(self._waiting)
+        return bool(self._queries)
 
     def _release(self) -> None:
         awaited = (each[0][0] for each in self._unanswered.values() if each and not self._is_late(each))
         oldest = min(awaited, default=self._number + 1)
-        for client, (_, answer) in [*takewhile(lambda item: item[1][0] < oldest, self._waiting.items())]:
-            self._waiting.pop(client, None)
-            held = client.take_held()
-            answer()
-            if held:
-                client.send_message(held)
+        while self._queries and self._queries[0][0] < oldest:
+            _, then = self._queries.popleft()
+            then()
 
     def on_closed(self, client: ConfirmedClient) -> None:
-        self._waiting.pop(client, None)
+        self._unconfirmed.pop(client, None)
+        self._transactions.pop(client, None)
 
     def adopt(self, client: ConfirmedClient, before: Self) -> None:
-        if client in before._waiting:
-            self._waiting[client] = self._number, before._waiting.pop(client)[1]
-            self.wake()
+        if before._unconfirmed.pop(client, None) is not None:
+            self.confirm(client, b"")
+        elif client in before._transactions:
+            self.confirm_transaction(client, before._transactions.pop(client))
