@@ -441,3 +441,18 @@ def test_the_number_of_slow_patterns_is_limited(cluster: Cluster) -> None:
     client.send([b"PUNSUBSCRIBE", *names])
     everything(client)
     assert client.ask("PSUBSCRIBE *[xy]z").items[0] == b"psubscribe"
+
+
+@pytest.mark.parametrize("earlier", ["PING", "SUBSCRIBE other"])
+def test_publish_does_not_overtake_a_subscription_of_the_same_pass(make_cluster, earlier):
+    """redis-py does not wait for the confirmation, and Redis executes the commands as they have arrived."""
+    cluster = make_cluster()
+    subscriber, publisher = cluster.connect(), cluster.connect()
+    subscriber.ask(earlier)
+    assert publisher.ask("PUBLISH c warm-up") == 0
+    assert publisher.connection.can_take_fast_path
+    cluster.run()  # leave no event of the publisher in the poller
+    subscriber.post([b"SUBSCRIBE", b"c"])
+    assert publisher.ask("PUBLISH c hello") == 1
+    assert subscriber.receive()[:2] == [b"subscribe", b"c"]
+    assert subscriber.receive() == [b"message", b"c", b"hello"]
