@@ -8,31 +8,31 @@ from tests.support.releases import LAST_RELEASE, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-TELL = "redis.call('PUBLISH', 'c', ARGV[1])"
+TELL = "redis.call('PUBLISH', ARGV[1], ARGV[2])"
 PAIRS = 20
 
 
-def subscribed(member):
+def subscribed(member, channel=b"c"):
     client = member.client(60)
-    assert client("SUBSCRIBE", "c") == [b"subscribe", b"c", 1]
+    assert client("SUBSCRIBE", channel) == [b"subscribe", channel, 1]
     return client
 
 
-def publish(member):
+def publish(member, channel=b"c"):
     """Alternate between PUBLISH and a script. Return the messages."""
     texts = [b"%d:%d" % (member.id, number) for number in range(2 * PAIRS)]
     with member.client(60) as client:
         for plain, scripted in zip(texts[::2], texts[1::2], strict=True):
-            client("PUBLISH", "c", plain)
-            client("EVAL", TELL, 0, scripted)
+            client("PUBLISH", channel, plain)
+            client("EVAL", TELL, 0, channel, scripted)
     return texts
 
 
-def check_delivery(cluster, subscriber, order=list):
+def check_delivery(cluster, subscriber, channel=b"c", order=list):
     cluster.wait_leader()
     cluster.wait_linked()
     for member in cluster:
-        texts = publish(member)
+        texts = publish(member, channel)
         assert order(subscriber.receive()[2] for _ in texts) == order(texts)
 
 
@@ -61,24 +61,25 @@ def test_a_subscriber_gets_what_was_published_while_its_member_had_no_links(tmp_
 
 
 def test_subscribers_stay_through_a_rolling_upgrade_and_its_rollback(tmp_path):
-    """The last release keeps no order between PUBLISH and scripts. It replays entries that name messages."""
+    """The last release keeps no order between PUBLISH and scripts. It replays entries that name messages. Each
+    subscriber has its own channel, because the last messages for the first one may still be in transit."""
     checkout, cluster = check_out(LAST_RELEASE), Cluster(tmp_path, 3)
     first, second, third = cluster
     for member in cluster:
         use_release(member, checkout)
 
-    def restart(subscriber, release, *members):
+    def restart(subscriber, channel, release, *members):
         for member in members:
             member.terminate()
             use_release(member, release)
             member.start()
-            check_delivery(cluster, subscriber, sorted)
+            check_delivery(cluster, subscriber, channel, sorted)
 
     with cluster:
-        with subscribed(third) as subscriber:
-            restart(subscriber, None, first, second)
-        with subscribed(first) as subscriber:
-            restart(subscriber, None, third)
-            check_delivery(cluster, subscriber)
-            restart(subscriber, checkout, third, second)
+        with subscribed(third, b"old") as subscriber:
+            restart(subscriber, b"old", None, first, second)
+        with subscribed(first, b"new") as subscriber:
+            restart(subscriber, b"new", None, third)
+            check_delivery(cluster, subscriber, b"new")
+            restart(subscriber, b"new", checkout, third, second)
         cluster.wait_equal()
