@@ -246,7 +246,7 @@ class Simulation:
                 self._run_lasting_fault()
             self._verify_workloads()
             if self.subscribers is not None:
-                self.subscribers.check(self.run_for)
+                self.subscribers.check(self.run_for, lambda: self.between.present)
             self.converge()
             if self.waiting_clients.operations:
                 within_ms = self.scenario.converge_ms_max

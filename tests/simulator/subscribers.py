@@ -9,7 +9,7 @@ no needless dismissal  It stays connected unless its member has caught up from a
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
@@ -101,6 +101,7 @@ class Subscribers(SpecialClients, Observer):
         self._network = network
         self._frontends: dict[int, PubSubFrontend] = {}
         self._connections: list[list[_Message]] = []
+        self._publishers: list[_Publisher] = []
         self._arriving: dict[_Publisher, None] = {}
         """The connections whose next command their member has not read."""
 
@@ -182,6 +183,7 @@ class Subscribers(SpecialClients, Observer):
         member = self.any_member()
         publisher = _Publisher(len(self._connections), member, member.incarnation, self.random.random())
         self._connections.append([])
+        self._publishers.append(publisher)
         self.think(self._send, publisher)
 
     def _send(self, publisher: _Publisher) -> None:
@@ -241,19 +243,21 @@ class Subscribers(SpecialClients, Observer):
         frontends = (self._frontends[number] for number, member in self.clients.members.items() if member.is_up)
         return [each for frontend in frontends for each in frontend.clients.values() if each.subscriptions is not None]
 
-    def missing(self) -> list[tuple[int, int, list[int]]]:
-        """Return (member, connection, numbers) of the messages that connected subscribers still lack."""
+    def missing(self, groups: Container[int]) -> list[tuple[int, int, list[int]]]:
+        """Return (member, connection, numbers) of the messages that connected subscribers still lack. Members outside
+        of `groups` are left out, because a real member stops when its group is removed."""
         return [
             (subscriber.member.id, connection, missed)
             for subscriber in self._connected
             for connection, messages in enumerate(self._connections)
+            if subscriber.member.group in groups and self._publishers[connection].member.group in groups
             if (missed := subscriber.missed(connection, len(messages)))
         ]
 
-    def check(self, run_for: Callable[[int], None]) -> None:
-        """`run_for`: lets some milliseconds pass, after the faults have ended."""
+    def check(self, run_for: Callable[[int], None], groups: Callable[[], Container[int]]) -> None:
+        """`run_for`: lets some milliseconds pass, after the faults have ended. `groups`: those of the cluster."""
         for _ in range(0, 2 * HELD_MS_MAX, 200):
-            if not self.missing():
+            if not (missing := self.missing(groups())):
                 return
             run_for(200)
-        raise RuleBroken("no missed message", f"subscribers lack (member, connection, messages): {self.missing()}")
+        raise RuleBroken("no missed message", f"subscribers lack (member, connection, messages): {missing}")
