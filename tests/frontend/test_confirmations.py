@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from random import Random
 
 import pytest
 
@@ -115,6 +116,26 @@ def test_a_subscription_does_not_wait_for_earlier_confirmations(three, make_clus
         assert client.is_silent == (cluster is three)
         links.flow()
         outputs.append(received(client))
+    assert outputs[0] == outputs[1]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_random_subscriptions_have_the_output_of_a_single_member(three, make_cluster, seed):
+    lines = ["SUBSCRIBE a", "SUBSCRIBE b a", "PSUBSCRIBE ?", "UNSUBSCRIBE", "UNSUBSCRIBE a", "PUNSUBSCRIBE", "PING"]
+    outputs = []
+    for cluster in (make_cluster(), three):
+        random = Random(seed)
+        client, publisher = cluster.connect(resp3=seed % 2 == 1), cluster.connect()
+        links, counts = SlowLinks(cluster, 3), []
+        for number in range(60):
+            send(client, *random.choices(lines, k=random.randint(1, 3)))
+            counts.append(call(publisher, f"PUBLISH {random.choice('ab')} {number}"))
+            cluster.advance(random.choice([0] * 20 + [10, WAIT_MS_MAX]))
+            if random.random() < 0.2:
+                links.flow()
+        links.flow()
+        cluster.advance(10)
+        outputs.append((counts, received(client)))
     assert outputs[0] == outputs[1]
 
 
