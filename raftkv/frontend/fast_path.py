@@ -192,7 +192,7 @@ class FastPath:
         return True
 
     def _add_publish(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> bool:
-        """A client in the event loop's queue may have sent SUBSCRIBE, which a later message must not overtake."""
+        # A client in the event loop's queue may have sent SUBSCRIBE, which a later message must not overtake.
         if self._frontend.event_loop.has_queue or not all(may_publish(client, argv) for argv in commands):
             return False
         if not self._frontend.publishing.takes_many or not self._spend(LOCAL_COST * len(commands)):

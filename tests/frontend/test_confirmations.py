@@ -251,6 +251,17 @@ def test_a_broken_link_ends_the_wait(three):
     assert client.wait(50) == [b"subscribe", b"a", 1]
 
 
+def test_confirmations_keep_their_order_when_the_last_link_breaks(three):
+    client = three.connect()
+    SlowLinks(three, 3)
+    send(client, "SUBSCRIBE a")
+    for peer in (2, 3):
+        three.frontend.confirmations.on_link_down(peer)
+    send(client, "SUBSCRIBE b")
+    three.advance(50)
+    assert received(client) == [[b"subscribe", b"a", 1], [b"subscribe", b"b", 2]]
+
+
 def test_the_last_release_is_neither_asked_nor_waited_for(three):
     link_to = three.frontend.links.get
 
