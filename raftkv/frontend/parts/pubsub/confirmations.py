@@ -7,8 +7,8 @@ So PUBLISH counts a confirmed subscriber at every member, and in every script. A
 event loop share the round trip. Nobody waits for a member without a link, or for one that is *late*: it has left a
 query unanswered for `WAIT_MS_MAX`.
 
-Only the client's output waits. Its further subscriptions take effect at once, because libraries such as Celery do not
-wait for the confirmation before they cause a message.
+Only the client's output waits. Its further subscriptions take effect at once, because libraries such as Celery
+subscribe to a reply channel, and send their request without waiting for the confirmation.
 """
 
 from __future__ import annotations
