@@ -1,18 +1,16 @@
 """Builds the compiled modules when raftkv is installed or a wheel is made. hatchling calls this file.
 
-Cython translates each file `raftkv/compiled/*.pyx` to C, and the C compiler makes a module of it. The modules use only
-the part of Python that stays the same (the limited API). So one wheel serves Python 3.11 and all newer versions,
-whichever of them has built it. `.ci/try-pythons` checks that.
+Cython translates each file `raftkv/compiled/*.pyx` to C, and the C compiler makes a module of it. The modules use
+the whole C API, so a wheel serves one version of Python.
 
 If a module cannot be built, for example because there is no C compiler, raftkv is installed without it, and works.
+A free-threaded Python gets no modules, because they rely on the GIL to guard their static variables.
 
 If the variable BUILD_CACHE names a directory, modules are kept there, and built only once.
 
 ``python hatch_build.py DIRECTORY [OPTION...]`` only builds the modules that DIRECTORY lacks, with further options for
 the C compiler.
 """
-
-from __future__ import annotations
 
 import hashlib
 import os
@@ -30,28 +28,10 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from hatchling.metadata.plugin.interface import MetadataHookInterface
-from packaging.tags import platform_tags
+from packaging.tags import platform_tags, sys_tags
 
 # An import of raftkv would need its dependencies, which the build environment lacks.
 module_name = runpy.run_path(str(Path(__file__).parent / "raftkv/compiled/naming.py"))["module_name"]
-
-LIMITED_API = "0x030B0000"
-"""Python 3.11."""
-
-HEADER = """
-#define PY_SSIZE_T_CLEAN
-#include <Python.h>
-#undef Py_RETURN_NONE
-#undef Py_RETURN_TRUE
-#undef Py_RETURN_FALSE
-#undef Py_RETURN_NOTIMPLEMENTED
-#define Py_RETURN_NONE return Py_NewRef(Py_None)
-#define Py_RETURN_TRUE return Py_NewRef(Py_True)
-#define Py_RETURN_FALSE return Py_NewRef(Py_False)
-#define Py_RETURN_NOTIMPLEMENTED return Py_NewRef(Py_NotImplemented)
-"""
-"""Comes before the C code of each module. The headers of Python 3.12 and early 3.13 return these objects without a new
-reference, even in the limited API (CPython gh-134989). Python 3.11 counts their references, and aborts at zero."""
 
 
 class Description(MetadataHookInterface):
@@ -74,6 +54,9 @@ def with_absolute_links(text: str, repository: str, tag: str) -> str:
 class CompiledModules(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Add the modules to the wheel. `version` is "editable" for `pip install -e`."""
+        if sysconfig.get_config_var("Py_GIL_DISABLED"):
+            self.app.display_warning("raftkv will be slower: its compiled code does not support free-threaded Python")
+            return
         self._directory = tempfile.TemporaryDirectory()  # deleted together with this object
         directory = cache_directory() or Path(self._directory.name)
         modules = []
@@ -87,7 +70,8 @@ class CompiledModules(BuildHookInterface[Any]):
         included = build_data["force_include_editable" if version == "editable" else "force_include"]
         included.update({str(module): module.name for module in modules})
         build_data["pure_python"] = False
-        build_data["tag"] = f"cp311-abi3-{platform()}"
+        tag = next(sys_tags())
+        build_data["tag"] = f"{tag.interpreter}-{tag.abi}-{platform()}"
 
 
 def cache_directory() -> Path | None:
@@ -117,7 +101,7 @@ def build_all(checkout: Path, directory: Path, *options: str) -> dict[Path, Futu
 def build(source: Path, directory: Path, *options: str) -> Path:
     """Return the path of the module. `options` are for the C compiler. Raises OSError and CalledProcessError."""
     name = module_name(source.name, lambda path: (source.parent / path).read_bytes())
-    module = directory / f"{name}.abi3.so"
+    module = directory / (name + sysconfig.get_config_var("EXT_SUFFIX"))
     if module.exists():
         return module
     compiler = shlex.split(os.environ.get("CC", "cc"))
@@ -129,11 +113,11 @@ def build(source: Path, directory: Path, *options: str) -> Path:
         compiler += ["-msse2", "-mfpmath=sse"]
     if sys.platform == "darwin":  # Python's symbols come from the process that loads the module
         compiler += ["-undefined", "dynamic_lookup"]
-    python = [f"-I{sysconfig.get_path('include')}", f"-DPy_LIMITED_API={LIMITED_API}", "-DCYTHON_LIMITED_API=1"]
+    # Without NDEBUG, Python's macros assert what the callers have checked.
+    python = [f"-I{sysconfig.get_path('include')}", "-DNDEBUG"]
     with tempfile.TemporaryDirectory(dir=directory) as scratch:  # an interrupted build must not leave half a module
         code, built = Path(scratch, f"{name}.c"), Path(scratch, module.name)
         subprocess.run([sys.executable, "-m", "cython", "--module-name", name, source, "-o", code], check=True)
-        code.write_bytes(HEADER.encode() + code.read_bytes())
         subprocess.run([*compiler, *python, code, "-lm", "-o", built], check=True)
         return built.replace(module)
 

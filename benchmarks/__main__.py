@@ -4,8 +4,6 @@ Data directories are made below the output directory, so they are on the same di
 the end, also after an interruption. Everything measured until then is shown and written.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -5,8 +5,6 @@ for each operation. `__number__` is the number of a key.
 A nil reply fails the operation, so a refused lock or an aborted transaction does not count.
 """
 
-from __future__ import annotations
-
 from benchmarks.loadgen import Generator, Step, Workload
 from benchmarks.loads import CLIENTS, SCRIPT, evalsha
 from benchmarks.resp import ask

@@ -4,8 +4,6 @@ Two clusters run side by side, one of them with an archive. They get the same SE
 pause, so it includes the work on the archive that comes after the last reply.
 """
 
-from __future__ import annotations
-
 import itertools
 import statistics
 import tempfile

@@ -7,8 +7,6 @@ limit with which it holds as many keys. With ``--scripts``, a restricted user se
 The hit rate does not depend on the speed of the machine. At the end, the members compare their data (RAFT.VERIFY).
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence

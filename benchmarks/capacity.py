@@ -7,8 +7,6 @@ All clusters run side by side, and get the same short loads in turns. The table 
 transactions per log entry instead, for the shard that writes the most entries.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack

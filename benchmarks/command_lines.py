@@ -3,8 +3,6 @@
 The commands of one line are separated by `;`, and are sent together. `[e#]*3` stands for `e0 e1 e2`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from random import Random
@@ -265,6 +263,43 @@ XCLAIM x group ann 0 [#-1]*100
 
 LINES: Final = SMALL + LARGE
 
+_PAIRS: Final = """
+ZMOVE z1 z2 MIN; ZMOVE z2 z1 MIN = LMOVE l list:5000 LEFT LEFT; LMOVE list:5000 l LEFT LEFT
+BZMOVE z1 z2 MIN 1; BZMOVE z2 z1 MIN 1 = BLMOVE l list:5000 LEFT LEFT 1; BLMOVE list:5000 l LEFT LEFT 1
+ZMOVE zset:5000 dest MIN COUNT 200; ZMOVE dest zset:5000 BYSCORE -inf +inf = \
+    ZADD dest [#.5 e#]*200; ZPOPMIN dest 200; ZADD zset:5000 [-#.5 new#]*200; ZPOPMIN zset:5000 200
+ZMOVEMEMBER z1 z2 MEMBERS 1 e150; ZMOVEMEMBER z2 z1 MEMBERS 1 e150 = SMOVE s1 s2 e70; SMOVE s2 s1 e70
+ZMOVEMEMBER zset:5000 dest MEMBERS 200 [e#]*200; ZMOVEMEMBER dest zset:5000 MEMBERS 200 [e#]*200 = \
+    ZADD dest [#.5 e#]*200; ZREM dest [e#]*200; ZADD zset:5000 [#.5 new#]*200; ZREM zset:5000 [new#]*200
+SEXPIRE s1 1000 MEMBERS 1 e5; SPERSIST s1 MEMBERS 1 e5 = HEXPIRE h 1000 FIELDS 1 f5; HPERSIST h FIELDS 1 f5
+SPEXPIRE set:5000 1000000 MEMBERS 200 [e#]*200 = HPEXPIRE hash:5000 1000000 FIELDS 200 [f#]*200
+SEXPIREAT s1 4102444800 MEMBERS 1 e5 = HEXPIREAT h 4102444800 FIELDS 1 f5
+SPEXPIREAT set:5000 4102444800000 MEMBERS 200 [e#]*200; SPERSIST set:5000 MEMBERS 200 [e#]*200 = \
+    HPEXPIREAT hash:5000 4102444800000 FIELDS 200 [f#]*200; HPERSIST hash:5000 FIELDS 200 [f#]*200
+STTL dated:set MEMBERS 1 e5; SEXPIRETIME dated:set MEMBERS 1 e5 = \
+    HTTL dated:hash FIELDS 1 e5; HEXPIRETIME dated:hash FIELDS 1 e5
+SPTTL dated:set MEMBERS 200 [e#]*200; SPEXPIRETIME dated:set MEMBERS 200 [e#]*200 = \
+    HPTTL dated:hash FIELDS 200 [e#]*200; HPEXPIRETIME dated:hash FIELDS 200 [e#]*200
+SADDEX s1 EX 1000 MEMBERS 1 e5 = HSETEX h EX 1000 FIELDS 1 f5 5
+SADDEX set:5000 EX 1000 MEMBERS 200 [e#]*200 = HSETEX hash:5000 EX 1000 FIELDS 200 [f# value]*200
+MULTI; SET a value; EXEC IFEQ a value IFEQ b other = WATCH c d; MULTI; SET a value; EXEC
+BLESS SET a NO-EVICT; BLESS CLEAR a NO-EVICT = EXPIRE a 1000; PERSIST a
+BLESS SET hash:5000 NO-EVICT; BLESS CLEAR hash:5000 NO-EVICT = EXPIRE hash:5000 1000; PERSIST hash:5000
+BLESS GET a = OBJECT ENCODING a
+BLESS SCAN 0 NO-EVICT COUNT 500 = SCAN 0 COUNT 500
+BITRANGEINTARRAY bits1 9990 9999 = BITPOS bits1 1 9990 9999
+BITRANGEINTARRAY zeros:2.5MB 0 -1 = BITPOS zeros:2.5MB 1
+BITRANGEINTARRAY bitmap:2.5MB 0 -1 LIMIT 200 = BITFIELD_RO bitmap:2.5MB [GET u1 #]*200
+SISMEMBER s1 e5 XX = SISMEMBER s1 e5
+ZRANGE z1 0 9 XX = ZRANGE z1 0 9
+ZRANGE zset:1000 0 -1 XX = ZRANGE zset:1000 0 -1
+COPY a copy; MOVE copy 1 REPLACE = COPY a copy; RENAME copy dest
+"""
+RELATIVES: Final = {
+    line.strip(): relative.strip() for line, _, relative in (row.partition("=") for row in _PAIRS.strip().splitlines())
+}
+"""A line that only Redis 8.12 or only Valkey 9.2 has -> the nearest line with older commands."""
+
 _MANY_KEYS: Final = "MSET [key:# #]*1000"
 _KEYS: Final = {
     "a": "SET a value",
@@ -296,6 +331,8 @@ _KEYS: Final = {
     "list:5000": "RPUSH list:5000 [#.25]*5000",
     "set:1000": "SADD set:1000 [e#]*1000",
     "set:5000": "SADD set:5000 [e#]*5000",
+    "dated:set": "SADDEX dated:set EX 1000 MEMBERS 5000 [e#]*5000",
+    "dated:hash": "HSETEX dated:hash EX 1000 FIELDS 5000 [e# value]*5000",
     "integers:500": "SADD integers:500 [#]*500",
     "zset:1000": "ZADD zset:1000 [#.14159265 e#]*1000",
     "zset:5000": "ZADD zset:5000 [#.14159265 e#]*5000",
@@ -303,6 +340,7 @@ _KEYS: Final = {
     "places:4": "GEOADD places:4 [13.#1 52.#7 p#]*4",
     "places:1000": "GEOADD places:1000 [13.#1 52.#7 p#]*1000",
     **dict.fromkeys(("key:0", "key:*", "KEYS", "SCAN", "RANDOMKEY"), _MANY_KEYS),
+    "NO-EVICT": f"[SET key:# #; BLESS SET key:# NO-EVICT;]*1000 {_MANY_KEYS}",
 }
 """A word of a line -> the commands that create what it needs. RANDOM stands for `_RANDOM_BYTES` random bytes."""
 

@@ -2,13 +2,12 @@
 
     python -m benchmarks.commands                        # all lines of command_lines.py
     python -m benchmarks.commands ZADD --old CHECKOUT    # those that begin so, beside another version
+    python -m benchmarks.commands --relatives            # the newest commands beside older ones, without Redis
 
 Three members are compared with a Redis 8 primary that has two replicas, without WAIT. Both sync every write, have the
 same keys, and get the same commands from 50 clients. The time is that of all threads of the leader or the primary.
 A machine may change its speed at any time, so the systems take turns, and the result is the median of the rounds.
 """
-
-from __future__ import annotations
 
 import sys
 import tempfile
@@ -23,7 +22,7 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
-from benchmarks.command_lines import LINES, commands_in, preparation
+from benchmarks.command_lines import LINES, RELATIVES, commands_in, preparation
 from benchmarks.conditions import conditions, first_line, version_in
 from benchmarks.loadgen import Generator, GeneratorFailed, Workload, build
 from benchmarks.loads import CLIENTS
@@ -35,6 +34,7 @@ from benchmarks.samples import Result, Sample, rounded
 from benchmarks.targets import OURS
 
 RATIO_MAX: Final = 15
+RELATIVE_RATIO_MAX: Final = 1.5
 TIMEOUT_S: Final = 60
 CPU: Final = "cpu_us"
 REDIS: Final = "redis"
@@ -121,7 +121,27 @@ def show(result: Result, rows: list[str]) -> None:
         table.add_row(line, *cells, style="red" if ratio > RATIO_MAX else None)
     means = [rounded(geometric_mean(column.values())) for column in (times | relative).values()]
     table.add_row(f"geometric mean, beside Redis {result.conditions['Redis']}", *means)
+    _print(table)
+
+
+def _print(table: Table) -> None:
     Console(width=None if sys.stdout.isatty() else 160, markup=False, emoji=False).print(table)
+
+
+def compare_with_relatives(lines: list[str], pipeline: int, rounds: int, seconds: float) -> float:
+    """Print the CPU time of each line and of its relative. Return the highest ratio."""
+    table, highest = Table("command", "µs", "relative µs", "ratio", box=None), 0.0
+    with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
+        generator, peers = Generator(build(Path(scratch))), [start(stack, Raftkv) for _ in range(2)]
+        for line in lines:
+            pair = zip(peers, (line, RELATIVES[line]), strict=True)
+            loads = {each: LineLoad(generator, peer, each, pipeline) for peer, each in pair}
+            line_us, relative_us = in_turns(loads, rounds, seconds).values()
+            highest = max(highest, ratio := line_us / relative_us)
+            style = "red" if ratio > RELATIVE_RATIO_MAX else None
+            table.add_row(line, *map(rounded, (line_us, relative_us, ratio)), style=style)
+    _print(table)
+    return highest
 
 
 def main(
@@ -130,11 +150,15 @@ def main(
     rounds: Annotated[int, typer.Option(min=1)] = 3,
     seconds: Annotated[float, typer.Option(min=0, help="The duration of a round.")] = 0.07,
     old: Annotated[Path | None, typer.Option(exists=True, file_okay=False, help="Another version's checkout.")] = None,
+    relatives: Annotated[bool, typer.Option(help="Compare the newest commands with older ones instead.")] = False,
 ) -> None:
     """Compare the CPU time of every command with Redis's. The exit code is 1 if one takes over 15 times as much."""
-    lines = [line for line in LINES if not beginnings or any(f"{line} ".startswith(f"{each} ") for each in beginnings)]
+    known = RELATIVES if relatives else LINES
+    lines = [line for line in known if not beginnings or any(f"{line} ".startswith(f"{each} ") for each in beginnings)]
     if not lines:
         raise typer.BadParameter("no line of benchmarks/command_lines.py begins so")
+    if relatives:
+        raise typer.Exit(int(compare_with_relatives(lines, pipeline, rounds, seconds) > RELATIVE_RATIO_MAX))
     kinds: dict[str, type[Peer]] = {OURS: Raftkv, REDIS: RedisReplicas}
     if old:
         kinds[OLD] = of_checkout(old.resolve())

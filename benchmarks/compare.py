@@ -11,8 +11,6 @@ that is smaller than this range means nothing. Processor time includes that of t
 ``--at follower`` connects the clients to a member that does not lead.
 """
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import sys

@@ -1,8 +1,6 @@
 """The conditions of a run, without which its figures cannot be judged: machine, disk, versions, commit. All of them are
 measured or asked for at the start of the run."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import os
 import platform

@@ -10,8 +10,6 @@ With OLD, the last column is the processor time that the members need for one co
 median of the rounds, too. OLD needs its own compiled modules: run `make env` there.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -10,8 +10,6 @@ The systems take turns in each round, which lasts about three minutes. ``--losse
 ``--seconds 1 --rounds 1 --only raftkv`` takes half a minute. RedisRaft is optional (`peers/redisraft.py`).
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ string in redis-server::
     python -m benchmarks.documents
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from contextlib import ExitStack

@@ -3,8 +3,6 @@
 Each version has one member. They take turns, and each figure is the median of the rounds.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ extensions::
     python -m benchmarks.extensions
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from contextlib import ExitStack

@@ -6,8 +6,6 @@ The first acknowledgement ends the measurement. Then the killed member is starte
 must be complete before the next trial.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 

@@ -4,8 +4,6 @@ The network is in a namespace that this process makes for itself. It needs Linux
 root or user namespaces.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

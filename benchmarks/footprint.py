@@ -8,8 +8,6 @@ Then all members are killed with kill -9 and started again. The restart time end
 returns its value.
 """
 
-from __future__ import annotations
-
 import time
 
 from benchmarks.loadgen import Generator, GeneratorFailed

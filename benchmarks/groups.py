@@ -5,8 +5,6 @@ that has their database, and then the other one. The table has medians. Processo
 divided by that of the group alone. `spread.py` has the loads of ``--spread``.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 from pathlib import Path

@@ -6,8 +6,6 @@ without other work, stops, and starts again. A *pause* is the longest time that 
 the transfers and their snapshots, as in `much_data.py`. A count of 0 omits its part.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

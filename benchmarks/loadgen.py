@@ -4,8 +4,6 @@ The program's file name has a hash of its source, so a changed source is built a
 PATH) is needed, and for loads with TLS the headers of OpenSSL.
 """
 
-from __future__ import annotations
-
 import csv
 import hashlib
 import json

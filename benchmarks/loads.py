@@ -3,8 +3,6 @@
 Keys are "key:" and 12 digits (16 bytes), and values have 3 bytes, as in redis-benchmark.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ fifths of the keys. Each row has new servers. raftkv has one member, with FLAGS.
 as the first redis-server on PATH.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the servers spend on each operation of a load."""
 
-from __future__ import annotations
-
 from benchmarks.conditions import CpuTicks
 from benchmarks.peers import Peer
 

@@ -10,8 +10,6 @@ The bytes on disk are those that the kernel counts for the server and its childr
 commands, as the client has sent them.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import shutil
 import tempfile

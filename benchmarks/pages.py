@@ -3,8 +3,6 @@
 A page marks a generated block with the lines `<!-- benchmark: NAME -->` and `<!-- end -->`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterable, Sequence

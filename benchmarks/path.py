@@ -8,9 +8,6 @@ The profiler makes each request longer. On a busy machine, a member would then h
 request. So its clock goes slower while calls are counted.
 """
 
-from __future__ import annotations
-
-import gc
 import json
 import os
 import runpy
@@ -178,10 +175,6 @@ def _serve(counts_path: str, argv: list[str]) -> None:
             Path(counts_path + "~").write_text(json.dumps(named))
             Path(counts_path + "~").rename(counts_path)
 
-    # Under any profiler, the garbage collector of Python 3.11.2 reads freed objects on the stack of a running
-    # generator, and crashes (CPython gh-101975). These members do not live long enough to need it.
-    gc.disable()
-    gc.collect = lambda generation=2: 0  # noqa: ARG005
     time.clock_gettime_ns = slow_clock
     signal.signal(signal.SIGUSR1, switch)
     threading.setprofile(profile)

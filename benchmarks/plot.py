@@ -1,7 +1,5 @@
 """Draws bar charts of throughput. A bar is the median of the rounds, and its whisker is their range."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from pathlib import Path

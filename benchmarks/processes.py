@@ -5,8 +5,6 @@ kills the servers when the benchmark dies. Their output goes to a file. When a s
 quotes the end of this file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

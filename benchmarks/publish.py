@@ -9,8 +9,6 @@ Servers and clients share the processors, so the processor time of the servers s
 It is the time of all three members.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import selectors
 import socket

@@ -9,8 +9,6 @@ the job is at the worker. The same producer's SET is measured in turns with the 
 Each latency is the median of all rounds. A ratio is computed within each round, and the table has its median.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import statistics

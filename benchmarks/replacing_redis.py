@@ -7,8 +7,6 @@ process has ended. redis-server then loads raftkv's export, which must have the 
 Starts without data compare the CPU time of raftkv-server and `raftkv serve`, up to the first acknowledged write.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

@@ -4,8 +4,6 @@ Both clusters have two shards of three nodes, and fsync every write. In turns, e
 shard, and back in the next round. CPU time is that of all six nodes, including the child process that Valkey forks.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """A simple RESP client that waits for each reply. It is used to control and probe servers, never for a load."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from types import TracebackType

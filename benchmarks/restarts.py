@@ -7,8 +7,6 @@ was then, and lasts until a write is acknowledged. The number of keys must then 
 Disk space counts allocated blocks. The peak RSS is that of the restarted process. The files are in the page cache.
 """
 
-from __future__ import annotations
-
 import compileall
 import os
 import shutil

@@ -11,8 +11,6 @@ When a part of a peer fails, the reason is recorded, and this part is left out i
 goes on. A load that a peer refuses by design is left out likewise, but is no failure.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Callable, Iterator

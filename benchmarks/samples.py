@@ -4,8 +4,6 @@ A sample is one measurement in one round. It belongs to a row (a peer, or one me
 numbers. All tables are computed from the samples, so they can be made again from the JSON file.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ is the peak of the proportional set size (PSS), which counts shared pages once. 
 copies no pages.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -6,8 +6,6 @@ Each case repeats one operation until the script is ended at its limit. Where th
 one script keeps all clients waiting for too long. Where it takes milliseconds, ordinary scripts pay too much.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -6,8 +6,6 @@ Times are CPU times per operation, with pipelines. The cost of an index is the d
 it. A pause is the CPU time that the member's main thread spends while a PING waits, so it includes garbage collection.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 import threading
@@ -237,7 +235,7 @@ def main(
     drop_seconds: Annotated[float, typer.Option(help="How long to watch a drop, which frees memory later.")] = 8,
     update_docs: Annotated[bool, typer.Option("--update-docs", help="Publish the result in the manual.")] = False,
 ) -> None:
-    """Print CPU time, memory and pauses. The workload `texts` needs tantivy, from the extra `bench`."""
+    """Print CPU time, memory and pauses. The workload `texts` needs tantivy, from the dependency group `bench`."""
     workloads = only.split(",")
     if not WORKLOADS.keys() >= set(workloads):
         raise typer.BadParameter(f"the workloads are {', '.join(WORKLOADS)}")

@@ -1,7 +1,5 @@
 """The manual's table of search figures. Each sample has the figures of one workload of `benchmarks.search`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

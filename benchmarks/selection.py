@@ -1,7 +1,5 @@
 """Which systems and workloads of `make bench` the manual shows, and whether a run has a valid figure for each."""
 
-from __future__ import annotations
-
 from benchmarks.conditions import OPTIMIZED
 from benchmarks.loads import COMMANDS, ROUND_S_MIN, ROUNDS_MIN
 from benchmarks.samples import Result, Samples

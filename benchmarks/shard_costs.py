@@ -5,8 +5,6 @@ to the owner of their keys, and those of the sharded database are cluster client
 per operation, divided by that of the server without shards. The table has medians.
 """
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path

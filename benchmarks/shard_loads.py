@@ -4,8 +4,6 @@ Each load runs once for each shard, with keys that only this shard has: by a has
 key prefix, or in a database of its own. A server without shards gets the same keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@
 each member, on a machine that has fewer cores. All three systems run side by side, and get the same loads in turns.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -92,7 +90,8 @@ def main(
             peer.start()
             prepare(peer)
         for name in NAMES:
-            list(measure(systems, generator, LOADS[name], seconds / 4))  # the servers compile the scripts
+            # A warm-up. A shorter one can end without a reply, because the first calls of a script are slow.
+            list(measure(systems, generator, LOADS[name], seconds))
             for number in range(rounds):
                 costs_us = measure(systems, generator, LOADS[name], seconds)
                 samples += [Sample(column, name, number, {CAPACITY: round(1e6 / us)}) for column, us in costs_us]

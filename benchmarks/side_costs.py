@@ -7,8 +7,6 @@ The systems are those of `commands.py`. One connection sends a pipeline, and wai
 and loads take turns, and each figure is the median of the rounds. A load's baseline does similar writes alone.
 """
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections import defaultdict
@@ -143,8 +141,8 @@ def main(
                     times_us[name, row].append(cpu_us(peer, LOADS[name]))
     typer.echo(f"{'load':22}{'system':8}{'µs':>9}{'/ baseline':>12}{'/ Redis':>9}")
     for (name, row), times in times_us.items():
-        to_baseline = median(map(truediv, times, times_us[LOADS[name].baseline or name, row]))
-        to_redis = median(map(truediv, times, times_us[name, REDIS]))
+        to_baseline = median(map(truediv, times, times_us[LOADS[name].baseline or name, row], strict=False))
+        to_redis = median(map(truediv, times, times_us[name, REDIS], strict=False))
         typer.echo(f"{name:22}{row:8}{median(times):9.1f}{to_baseline:12.2f}{to_redis:9.1f}")
 
 

@@ -9,8 +9,6 @@ transaction. It prints those that took longest, and ends with status 1 if one to
 has what makes commands slow: large collections, members of 30 MB, and a sparse string of 512 MB.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import os

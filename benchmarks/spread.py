@@ -5,8 +5,6 @@ processor time of all members. The second one shows whether all clients get on i
 Group 2 decides all transactions, so only the keys of group 1 are locked.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@ all rounds. XREADGROUP delivers 100 entries at a time, and each entry only once.
 commands.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """raftkv's performance targets, and whether a run has reached them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from benchmarks.samples import Samples

@@ -3,8 +3,6 @@
 Meanwhile, one client at each member sends a write and a read in turn.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -8,8 +8,6 @@ per second. It is the time of all three members. A handshake costs as much as a 
 of 50 new connections is measured apart, and left out.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import tempfile

@@ -1,7 +1,5 @@
 """Helpers for generating Markdown."""
 
-from __future__ import annotations
-
 import re
 
 

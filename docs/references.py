@@ -1,7 +1,5 @@
 """Writes the reference pages that are generated from the source. `make fix` runs it."""
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import typing

@@ -4,8 +4,6 @@ A child, such as a worker of `multiprocessing`, inherits all descriptors. While 
 directory stays locked, and the other end of a closed connection notices nothing.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

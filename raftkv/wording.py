@@ -1,7 +1,5 @@
 """Numbers in messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import groupby
 

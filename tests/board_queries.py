@@ -4,8 +4,6 @@ answers.
 Three members run for a minute, and Prometheus reads their metrics. Needs Prometheus and redis-benchmark.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

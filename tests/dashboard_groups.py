@@ -2,8 +2,6 @@
 lost its leader, and then its majority. Six real members run for about half a minute. Needs Chromium.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -2,8 +2,6 @@
 that its filling outbox raises both alerts. DIRECTORY gets screenshots. Needs Chromium and Prometheus.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

@@ -2,23 +2,27 @@
 member, and does not disturb its user. It needs Chromium, so only `make test-monitoring` runs it.
 """
 
-from __future__ import annotations
-
 import re
 import socket
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 import trio
 
+from raftkv.datadir.backup import examine
 from raftkv.redis.scripting.host import sha_of
 from raftkv.web.loading import health_checks
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
+from tests.integration.groups import GroupedCluster
 from tests.support.browser import Browser
+from tests.support.certificates import CertificateAuthority
 from tests.support.cluster import Log
 from tests.support.problem_cases import INFO, everybody
+from tests.support.programs import provide
 from tests.support.scripted_cluster import SCRIPTED, Case, health_by_status, scripted_cluster
 
 pytestmark = [pytest.mark.long, pytest.mark.processes]
@@ -33,6 +37,43 @@ PEAK = "Number(document.querySelectorAll('#throughput text')[2].textContent.repl
 """The highest label of the chart's axis."""
 
 ENDLESS = b"for i = 1, math.huge do local _ = 'job:' .. i end"
+
+LOWEST_CONTRAST = """Math.min(...[...document.querySelectorAll('main *')].filter((each) => each.checkVisibility())
+  .filter((each) => [...each.childNodes].some((child) => child instanceof Text && child.data.trim())).map((each) => {
+    const styles = [];
+    for (let outer = each; outer; outer = outer.parentElement) styles.push(getComputedStyle(outer));
+    const numbers = (color) => color.match(/[\\d.]+/g).map(Number);
+    const paper = styles.map((style) => numbers(style.backgroundColor)).find((color) => color.length === 3);
+    const opacity = styles.reduce((all, style) => all * style.opacity, 1);
+    const ink = numbers(each instanceof SVGElement ? styles[0].fill : styles[0].color)
+      .map((part, place) => opacity * part + (1 - opacity) * paper[place]);
+    const linear = (part) => (part <= 10 ? part / 3294.6 : ((part / 255 + 0.055) / 1.055) ** 2.4);
+    const light = ([r, g, b]) => 0.2126 * linear(r) + 0.7152 * linear(g) + 0.0722 * linear(b) + 0.05;
+    return Math.max(light(ink) / light(paper), light(paper) / light(ink));
+  }))"""
+"""The lowest contrast ratio of all text on the board. WCAG asks for 4.5."""
+
+HOLD_BACKUP = """window.fetch = ((send) => async (path, options) => {
+  const answer = await send(path, options);
+  if (path !== '/api/backup') return answer;
+  const body = await answer.text();
+  await new Promise((resolve) => (window.release = resolve));
+  return new Response(body, answer);
+})(fetch)"""
+"""Delays the answer to a backup, and so its download, until `release` is called."""
+
+PROXY = """
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 60s
+    timeout server 60s
+    retries 0
+listen dashboard
+    bind 127.0.0.1:{port} ssl crt {certificate}
+    option forwardfor
+    server member 127.0.0.1:{http_port}
+"""
 
 
 def text(selector: str) -> str:
@@ -73,6 +114,34 @@ def follower(cluster: Cluster, leader: Member) -> Member:
     return next(member for member in cluster if member is not leader)
 
 
+@pytest.fixture
+def two_shards(tmp_path: Path) -> Iterator[Member]:
+    """The first of two members, each of which is a shard."""
+    made = GroupedCluster(tmp_path, (1, 1))
+    made.members[1].env["RAFTKV_HTTP_PORT"] = str(*free_ports(1))
+    with made:
+        yield made.members[1]
+
+
+@pytest.fixture
+def tls_proxy(tmp_path: Path, browser: Browser, follower: Member) -> Iterator[str]:
+    """The address of HAProxy in front of the follower's dashboard."""
+    provide("haproxy")
+    [port], file = free_ports(1), tmp_path / "haproxy.cfg"
+    certificate = CertificateAuthority(tmp_path).issue("proxy")
+    file.write_text(PROXY.format(port=port, certificate=certificate, http_port=follower.env["RAFTKV_HTTP_PORT"]))
+
+    def listens() -> bool:
+        with socket.socket() as sock:
+            return not sock.connect_ex(("127.0.0.1", port))
+
+    browser.call("Security.setIgnoreCertificateErrors", ignore=True)  # the browser does not know the test's CA
+    with subprocess.Popen(["haproxy", "-db", "-f", file]) as process, ExitStack() as stack:
+        stack.callback(process.kill)
+        wait_until("the proxy listens", listens)
+        yield f"https://127.0.0.1:{port}/"
+
+
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
     with Browser("about:blank") as made:
@@ -80,7 +149,8 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(autouse=True)
-def no_exceptions(browser: Browser) -> Iterator[None]:
+def no_exceptions(browser: Browser, tmp_path: Path) -> Iterator[None]:
+    browser.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
     browser.resize(1280, 1000)
     browser.errors.clear()
     yield
@@ -93,14 +163,42 @@ def watch(browser: Browser, member: Member) -> None:
     browser.wait(f"{HEALTH} === {HEALTHY!r}")
 
 
+def requests(name: str) -> str:
+    return f"performance.getEntriesByName(`${{location.origin}}/api/{name}`)"
+
+
 def wait_for_refreshes(browser: Browser, count: int) -> None:
-    answers = "performance.getEntriesByName(`${location.origin}/api/state`).length"
+    answers = f"{requests('state')}.length"
     browser.wait(f"{answers} > {browser.run(answers) + count}")  # one more, because the last may not be shown yet
 
 
 def send_until(browser: Browser, member: Member, command: str, condition: str) -> None:
     with member.client() as client:
         wait_until(condition, lambda: [client(*command.split()) for _ in range(20)] and browser.run(condition), 30)
+
+
+def set_password(member: Member, password: str) -> None:
+    with member.client() as client:
+        client("CONFIG", "SET", "requirepass", password)
+
+
+def log_in(browser: Browser, password: str, clicks: int = 1) -> None:
+    browser.wait(f"{HEALTH} === 'please log in' && document.getElementById('board').hidden")
+    browser.run(f"document.getElementById('password').value = {password!r}")
+    browser.run("document.querySelector('#login button').click();" * clicks)
+
+
+def confirm(browser: Browser, button: str) -> None:
+    """Give a button the focus, press it, and agree."""
+    browser.run(f"document.querySelector({button!r}).focus(), document.activeElement.click()")
+    browser.wait("document.getElementById('question').open")
+    browser.run("document.getElementById('yes').click()")
+
+
+def wait_for_error(browser: Browser, title: str) -> str:
+    """Return the text of the dialog with this title."""
+    browser.wait(f"document.getElementById('question')?.open && {text('#title')} === {title!r}")
+    return browser.run(text("#text"))
 
 
 def assert_same_problems(browser: Browser, port: int, *kinds: str) -> None:
@@ -148,6 +246,82 @@ def test_the_page_of_a_frozen_member_says_so_and_recovers(browser, follower) -> 
     follower.resume()
     browser.wait(f"{HEALTH} === {HEALTHY!r} && document.getElementById('stale').hidden")
     assert browser.run(cell(follower)) == "follower"
+
+
+def test_a_stale_page_names_no_leader_that_does_not_answer(browser, two_shards) -> None:
+    browser.open(url_of(two_shards))
+    browser.wait(f"{text('#members h3')}.includes('member 1 leads')")
+    two_shards.kill()
+    browser.wait(f"{cell(two_shards)} === 'does not answer'")
+    assert "lead" not in browser.run(text("#members h3"))
+    assert "member 2 leads" in browser.run(text("#members"))
+
+
+def test_a_stale_page_is_readable(browser, follower) -> None:
+    watch(browser, follower)
+    follower.kill()
+    browser.wait(text("#stale"))
+    for scheme in ("dark", "light"):
+        browser.choose_scheme(scheme)
+        assert browser.run(LOWEST_CONTRAST) >= 4.5, scheme
+
+
+def test_a_frozen_member_leaves_a_gap_in_the_latency_chart(browser, leader, follower) -> None:
+    watch(browser, leader)
+    send_until(browser, follower, "GET a", f"{READS}.includes('L')")
+    follower.pause()
+    for _ in range(5):
+        wait_for_refreshes(browser, 0)  # each takes four seconds
+    follower.resume()
+    send_until(browser, follower, "GET a", f"{cell(follower)} === 'follower'")
+    with follower.client() as client:
+        intervals = len(client("RAFT.HISTORY"))
+        wait_until("two more intervals", lambda: [client("GET", "a"), len(client("RAFT.HISTORY"))][1] > intervals + 1)
+    wait_for_refreshes(browser, 1)
+    gaps = re.findall(r"([\d.]+),[\d.]+h1(?=M([\d.]+))", browser.run(READS))
+    width = browser.run("document.getElementById('times').clientWidth")
+    assert max((float(end) - float(start) for start, end in gaps), default=0) > width / 12
+
+
+def test_the_page_does_not_evict_a_slow_command(browser, leader) -> None:
+    watch(browser, leader)
+    with leader.client() as client:
+        client("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 8)
+        client("EVAL", "return 'report'", 0)
+        wait_for_refreshes(browser, 2)
+        assert "EVAL return 'report' 0" in browser.run(text("#slow"))
+        assert client("SLOWLOG", "GET", 1)[0][3][0] == b"EVAL"
+
+
+def test_closed_tabs_are_no_clients(browser, leader) -> None:
+    watch(browser, leader)
+    clients = f"parseInt({text('.tile small')})"
+    tabs = [browser.call("Target.createTarget", url=url_of(leader), background=True)["targetId"] for _ in range(4)]
+    browser.wait(f"{clients} === 15")
+    for tab in tabs:
+        browser.call("Target.closeTarget", targetId=tab)
+    browser.wait(f"{clients} === 3")
+
+
+def test_a_lone_survivor_shows_no_peer_ports(browser, cluster, follower) -> None:
+    for member in cluster:
+        member.kill()
+    follower.start()
+    wait_until("the survivor answers", follower.status)
+    browser.open(url_of(follower))
+    addresses = browser.wait("[...document.querySelectorAll('#members code')].map((each) => each.textContent).join()")
+    assert addresses.split(",") == [f"127.0.0.1:{each.port}" if each is follower else "127.0.0.1" for each in cluster]
+
+
+def test_a_phone_shows_all_figures(browser, two_shards) -> None:
+    browser.resize(360, 740, is_phone=True)
+    browser.open(url_of(two_shards))
+    browser.wait(text("#loads"))
+    browser.run("document.getElementById('sample').click()")
+    send_until(browser, two_shards, "SET customer:1234567:basket:items 1", text("#top-keys td"))
+    assert re.search(r"(?s)Hot keys.*\d/s.*Big keys.*\d B", browser.run(text("#top-keys")))
+    cut_off = "[...document.querySelectorAll('td')].filter((each) => each.getBoundingClientRect().right > 348)"
+    assert browser.run(f"{cut_off}.map((each) => each.dataset.label)") == []
 
 
 def test_only_writes_have_a_latency(browser, leader) -> None:
@@ -277,20 +451,96 @@ def test_a_lost_login_is_repeated(browser, follower) -> None:
         stack.callback(browser.call, "Network.setBlockedURLs", urls=[])
         follower.kill()
         follower.start()
-        browser.wait("performance.getEntriesByName(`${location.origin}/api/login`).length > 1")
+        browser.wait(f"{requests('login')}.length > 1")
     browser.wait(f"{HEALTH} === {HEALTHY!r} && document.getElementById('login').hidden")
 
 
 def test_a_password_is_asked_for(browser, leader) -> None:
     watch(browser, leader)
+    set_password(leader, "secret")
+    log_in(browser, "wrong")
+    browser.wait(f"{text('#wrong')} === 'The user or the password is wrong.'")
+    log_in(browser, "secret")
+    browser.wait(f"{HEALTH} === {HEALTHY!r}")
+
+
+def test_a_double_click_logs_in_once(browser, leader) -> None:
+    set_password(leader, "secret")
+    browser.open(url_of(leader))
+    log_in(browser, "secret", clicks=2)
+    wait_for_refreshes(browser, 3)
+    starts_ms = browser.run(f"{requests('state')}.map((each) => each.startTime)")
+    assert min(later - earlier for earlier, later in pairwise(starts_ms)) >= 2000
+    browser.run("document.getElementById('logout').click()")
+    browser.wait(f"{HEALTH} === 'please log in' && !sessionStorage.token")
+
+
+def test_a_new_password_removes_the_data_from_the_page(browser, leader) -> None:
+    watch(browser, leader)
+    with leader.client() as client:
+        client("CONFIG", "SET", "slowlog-log-slower-than", 0)
+        client("SET", "card", "4111-1111")
+    browser.wait(f"{text('#slow')}.includes('4111-1111')")
+    set_password(leader, "secret")
+    browser.wait(f"{HEALTH} === 'please log in'")
+    assert not re.search(r"4111-1111|127\.0\.0\.1", browser.run("document.body.innerHTML"))
+
+
+def test_the_login_form_goes_with_the_password(browser, leader) -> None:
     with leader.client() as client:
         client("CONFIG", "SET", "requirepass", "secret")
-    browser.wait(f"{HEALTH} === 'please log in' && document.getElementById('board').hidden")
-    submit = "document.getElementById('password').value = '%s', document.getElementById('login').requestSubmit()"
-    browser.run(submit % "wrong")
-    browser.wait(f"{text('#wrong')} === 'The user or the password is wrong.'")
-    browser.run(submit % "secret")
+        browser.open(url_of(leader))
+        browser.wait(f"{HEALTH} === 'please log in'")
+        browser.run("document.getElementById('user').focus()")
+        browser.wait(f"{requests('access')}.length > 2")
+        assert browser.run("document.activeElement.id") == "user"
+        client("AUTH", "secret")
+        client("CONFIG", "SET", "requirepass", "")
+    browser.wait(f"{HEALTH} === {HEALTHY!r} && document.getElementById('login').hidden")
+
+
+# ---- an action that fails says so
+
+
+@pytest.mark.parametrize(
+    ("button", "title"), [("#backup", "No backup was taken"), ("#members button", "The transfer was not confirmed")]
+)
+def test_an_action_at_a_frozen_member_ends(browser, follower, button: str, title: str) -> None:
+    watch(browser, follower)
+    follower.pause()
+    confirm(browser, button)
+    assert "member hangs" in wait_for_error(browser, title)
+
+
+def test_backups_behind_a_tls_proxy_with_a_password(browser, tmp_path, follower, tls_proxy) -> None:
+    """The member dies between the second backup's snapshot and its download."""
+    set_password(follower, "secret")
+    browser.open(tls_proxy)
+    log_in(browser, "secret")
     browser.wait(f"{HEALTH} === {HEALTHY!r}")
+    confirm(browser, "#backup")
+    [file] = wait_until("the browser has saved the backup", lambda: list(tmp_path.glob("*.backup")))
+    assert file.name == f"raftkv-{examine(str(file), lambda _: None).meta.index}.backup"
+    browser.wait("!document.getElementById('backup').ariaDisabled && !document.getElementById('question').open")
+
+    browser.run(HOLD_BACKUP)
+    confirm(browser, "#backup")
+    browser.wait("'release' in window")
+    follower.kill()
+    browser.run("release()")
+    assert "member does not answer" in wait_for_error(browser, "The download was not confirmed")
+    assert (browser.run("location.href"), list(tmp_path.glob("*.backup"))) == (tls_proxy, [file])
+
+
+def test_an_error_dialog_has_one_button_and_plain_text(browser, cluster, follower) -> None:
+    watch(browser, follower)
+    for member in {*cluster} - {follower}:
+        member.kill()
+    confirm(browser, "#backup")
+    assert wait_for_error(browser, "No backup was taken").startswith("No quorum has confirmed")
+    assert browser.run(text("#text code")) == "raftkv backup --partial"
+    shown = "[...document.querySelectorAll('dialog button')].filter((each) => each.checkVisibility())"
+    assert browser.run(f"{shown}.map((each) => each.textContent)") == ["OK"]
 
 
 def test_actions_at_a_dead_member_say_what_to_do(browser, follower) -> None:
@@ -318,6 +568,24 @@ def test_scrolling_focus_and_selection_stay(browser, leader) -> None:
     assert (before[:2], before[2].startswith("127.0.0.1:")) == ([50, "BUTTON"], True)
     wait_for_refreshes(browser, 1)
     assert browser.run(state) == before
+
+
+def test_the_focus_stays_after_a_backup(browser, tmp_path, leader) -> None:
+    watch(browser, leader)
+    browser.run(HOLD_BACKUP)
+    confirm(browser, "#backup")
+    browser.wait("'release' in window")
+    wait_for_refreshes(browser, 0)
+    browser.run("release()")
+    wait_until("the browser has saved the backup", lambda: list(tmp_path.glob("*.backup")))
+    assert browser.run("document.activeElement.id") == "backup"
+
+
+def test_the_focus_stays_with_the_new_leader(browser, leader, follower) -> None:
+    watch(browser, leader)
+    confirm(browser, "#members button")
+    browser.wait(f"{cell(follower)} === 'leader'")
+    assert browser.run("document.activeElement.sectionRowIndex") == follower.id - 1
 
 
 def test_a_chart_goes_on_under_the_pointer(browser, leader) -> None:

@@ -4,8 +4,6 @@ Three real members run for two minutes: first at rest, then under load, then wit
 redis-benchmark.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ the dashboard and a firing alert name each one. DIRECTORY gets a screenshot of e
 It takes about seven minutes, because an archive lags only after five. Needs Chromium and Prometheus.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time
@@ -84,7 +82,7 @@ class Drill:
         self.call("RPUSH", "{b}queue", *range(5000))
         self.browser.run("document.getElementById('sample').click()")
         with self.first.client() as client:
-            while self.browser.run("document.getElementById('sample').disabled"):
+            while self.browser.run("document.getElementById('sample').ariaDisabled"):
                 for _ in range(20):
                     client("GET", MARKUP)
         rows = "[...document.querySelectorAll('#%s tbody tr')].map((row) => [...row.cells].map((td) => td.innerText))"

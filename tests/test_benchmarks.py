@@ -4,8 +4,6 @@ The tests of ``loadgen.c`` exist only where a C compiler is on PATH (they are de
 skipped): without one the generator cannot be built and there is nothing to test.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

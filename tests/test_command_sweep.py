@@ -3,7 +3,7 @@
 import pytest
 
 from benchmarks import commands
-from benchmarks.command_lines import LINES, commands_in, preparation
+from benchmarks.command_lines import LINES, RELATIVES, commands_in, preparation
 from benchmarks.samples import Result, Sample
 from raftkv.commands.replies import Error
 from tests.redis_machine.casework import MachineClient
@@ -24,7 +24,7 @@ def test_the_summary_has_the_worst_line_first_and_the_geometric_mean_last(capsys
 @pytest.mark.long
 def test_each_line_can_be_repeated_without_an_error():
     client = MachineClient()
-    for line in LINES:
+    for line in (*LINES, *RELATIVES, *RELATIVES.values()):
         if all(command[0].lower() in client.machine.commands for command in commands_in(line)):
             for command in [*preparation(line), *commands_in(line) * 2]:
                 assert not isinstance(client.call(*command), Error), line

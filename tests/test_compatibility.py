@@ -1,7 +1,5 @@
 """docs/reference/redis-compatibility.md tells the truth."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.unsupported import LEFT_OUT

@@ -1,7 +1,5 @@
 """Each compiled function gives the same result as its Python function, whatever it is given (`raftkv/compiled/`)."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import os

@@ -1,7 +1,5 @@
 """Both forms of `Order` do what a sorted list does (`raftkv/redis/types/order.py`)."""
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left, insort
 from math import inf

@@ -1,7 +1,5 @@
 """Small collections are packed, and nobody can tell (`raftkv/redis/engine/packed.py`)."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

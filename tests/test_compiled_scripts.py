@@ -1,7 +1,5 @@
 """Scripts give the same replies and state with and without compiled code, wherever they reach a limit."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
@@ -126,6 +124,15 @@ def test_unpack(text: bytes) -> None:
     python, native = compiled.NATIVE_VERSIONS["_unpack"]
     for each in (text, text[:-1], text + b"\x01"):
         assert unpacked(native, each) == unpacked(python, each)
+
+
+def test_slots_are_read_only_from_their_own_class() -> None:
+    """Another object has something else at that address, and a slot may be empty."""
+    _, construct = compiled.NATIVE_VERSIONS["construct"]
+    with pytest.raises(TypeError, match="bytes_left"):
+        construct(object(), [1.0])
+    with pytest.raises(AttributeError, match="bytes_left"):
+        construct(Runtime.__new__(Runtime), [1.0])
 
 
 OPERANDS = [b"", b"job:", b"x" * 63, b"x" * 128, b"x" * 129, None, True]

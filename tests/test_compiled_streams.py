@@ -1,7 +1,5 @@
 """Streams keep nearly all entries packed, and the native functions for nodes equal those in Python."""
 
-from __future__ import annotations
-
 import contextlib
 import tracemalloc
 from itertools import product

@@ -1,5 +1,6 @@
 """A `HashTable` does what a dict, a `KeyIndex` and a copy do (`raftkv/redis/engine/tables.py`)."""
 
+import os
 import subprocess
 import sys
 import tracemalloc
@@ -347,3 +348,9 @@ def test_wrong_use_is_refused():
     ):
         with pytest.raises(error):
             wrong()
+
+
+@pytest.mark.parametrize("is_pure", ["0", "1"])
+def test_annotations_can_give_the_type_of_the_values(is_pure: str) -> None:
+    code = "from raftkv.redis.engine.tables import HashTable; assert HashTable[int].__args__ == (int,)"
+    subprocess.run([sys.executable, "-c", code], env=os.environ | {"RAFTKV_PURE": is_pure}, check=True)

@@ -1,16 +1,15 @@
 """Settings: every way to be wrong is named; later sources win; the relations hold."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
+from raftkv.addresses import join_address, split_address
 from raftkv.config import load, overridden, with_values
 from raftkv.errors import ConfigError
-from raftkv.settings import AUTO_ID, BY_NAME, SETTINGS, Setting, Settings, join_address, split_address
+from raftkv.settings import AUTO_ID, BY_NAME, SETTINGS, Setting, Settings
 
 THREE = "1=a:8001,2=b:8001,3=c:8001"
 ROOT = Path(__file__).parent.parent

@@ -1,8 +1,6 @@
 """The files in deploy/ fit the program. No container and no systemd runs here: the settings are read as a member reads
 them, and the image's entry point runs as a process. `make test-containers` has real containers."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess
@@ -12,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from raftkv import config
+from raftkv.addresses import WILDCARD_HOSTS
 from raftkv.cli.main import EXIT_INPUT, EXIT_UNAVAILABLE
 from raftkv.runtime.joining.peer_addresses import listens_elsewhere
 from raftkv.server.clean_stop import DRAIN_MS_MAX
-from raftkv.settings import WILDCARD_HOSTS
 from raftkv.web.loading import READY_EXCEPT_SCRIPT
 from raftkv.web.readiness import HEADER
 from tests.integration.cluster import Client, free_ports, wait_until

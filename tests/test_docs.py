@@ -1,7 +1,5 @@
 """The manual is true where a program can check it: its links, the files that it names, and its lists."""
 
-from __future__ import annotations
-
 import re
 from importlib.metadata import version
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `make run` and `make package` install, and what they say meanwhile. A script stands in for Python's pip."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess
@@ -70,7 +68,8 @@ def test_a_step_that_fails_shows_its_output_and_is_repeated(tmp_path: Path) -> N
 def test_package_installs_only_its_tool_and_leaves_one_wheel(tmp_path: Path) -> None:
     (tmp_path / "raftkv-1.whl").touch()
     _, [install] = make("package", tmp_path)
-    assert install.endswith("--constraint constraints.txt hatchling cython>=3.1 packaging build")
+    tools = [Requirement(each).name for each in install.partition("--constraint constraints.txt ")[2].split()]
+    assert tools == ["hatchling", "cython", "packaging", "build"]
     assert [path.name for path in tmp_path.glob("*.whl")] == ["raftkv-2.whl"]
 
 
@@ -98,7 +97,8 @@ def test_the_constraints_pin_every_package_and_name_no_index() -> None:
 
     file = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     project = file["project"]
-    for group in file["build-system"]["requires"], project["dependencies"], *project["optional-dependencies"].values():
+    groups = *project["optional-dependencies"].values(), *file["dependency-groups"].values()
+    for group in file["build-system"]["requires"], project["dependencies"], *groups:
         for wanted in applicable(group):
             version = versions.get(canonicalize_name(wanted.name))
             assert version is not None, f"{wanted} is not pinned: run `make constraints`"

@@ -1,7 +1,5 @@
 """Every check is run by a make target. pytest finds the tests, so this is about the programs in tests/."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

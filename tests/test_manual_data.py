@@ -1,7 +1,5 @@
 """The examples and the guides can be followed in any order, because different clusters never share a data directory."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from pathlib import Path

@@ -16,7 +16,9 @@ def test_dir_shows_the_public_names_and_imports_nothing(package):
     code = f"import sys, {package}; print(*dir({package})); print(*(m for m in sys.modules if m.startswith('raftkv')))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     names, modules = (set(line.split()) for line in done.stdout.splitlines())
-    assert names - {"errors"} == set(importlib.import_module(package).__all__)
+    assert {name for name in names if not name.startswith("__")} - {"errors"} == set(
+        importlib.import_module(package).__all__
+    )
     assert modules == {"raftkv", package}
 
 

@@ -33,6 +33,11 @@ class Host:
         path.write_text(f"#!/bin/sh\n{text}\n")
         path.chmod(0o755)
 
+    def python(self, name, version):
+        """A Python that claims this version, for `python -S -c CODE`."""
+        claim = f"import sys; sys.version, sys.version_info = '{version} (main)', ({version.replace('.', ', ')})"
+        self.script(name, f'exec "{sys.executable}" -S -c "{claim}; $3"')
+
     def redis(self, directory, version):
         for name in REDIS:
             self.script(f"{directory}/{name}", f'echo v={version} "$@"')
@@ -80,10 +85,36 @@ def test_some_tests_run_although_programs_are_missing(host, target):
 
 
 def test_make_finds_a_suitable_python(host):
-    host.script("bin/python3", "exit 1")
-    host.script("bin/python3.12", "")
-    assert '.ci/make-env "python3.12"' in host.run("make", "--dry-run", "run").stdout
-    assert '.ci/make-env "mine"' in host.run("make", "--dry-run", "run", "PYTHON=mine").stdout
+    def chosen(*variables):
+        return host.run("make", "--dry-run", "run", *variables).stdout.partition(".ci/make-env ")[2]
+
+    host.python("bin/python3", "3.14.8")
+    host.python("of uv/python", "3.15.0")
+    host.script("bin/uv", '[ "$1 $2" = "python find" ] && echo "$HOME/of uv/python"')
+    assert chosen().startswith(f'"{host.home}/of uv/python"')
+    host.python("bin/python3.16", "3.16.0")
+    assert chosen().startswith('"python3.16"')
+    host.python("bin/mine", "3.15.1")
+    assert chosen("PYTHON=mine").startswith('"mine"')
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        (["run"], "python3 is 3.11.2"),
+        (["test"], "python3 is 3.11.2"),
+        (["package", "PYTHON=mine"], "mine is 2.7.18"),
+        (["run", "PYTHON=missing"], "missing does not run"),
+    ],
+)
+def test_without_a_suitable_python_make_prints_the_remedy(host, arguments, problem):
+    host.python("bin/python3", "3.11.2")
+    host.python("bin/mine", "2.7.18")
+    done = host.run("make", *arguments)
+    [line] = done.stderr.splitlines()
+    assert f"raftkv needs Python 3.15, and {problem}. Run: uv python install 3.15. Or name one: make PYTHON=" in line
+    assert (done.returncode, done.stdout) == (2, "")
+    assert host.run("make", "image", "DOCKER=echo", "VERSION=1", *arguments[1:]).returncode == 0
 
 
 def test_a_test_without_a_mark_cannot_use_the_programs():

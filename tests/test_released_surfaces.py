@@ -4,8 +4,6 @@
 that list that is not public in this version stays importable from its module while raftkv itself uses it.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect
@@ -22,7 +20,9 @@ from tests.support.surface import attributes, program, scripts, server, signatur
 
 @pytest.fixture(scope="module")
 def today() -> set[str]:
-    return {*scripts(), *program(), *server()}
+    lines = {*scripts(), *program(), *server()}
+    # A command that takes at least n words also takes exactly n.
+    return lines | {line.replace(" -", " ") for line in lines if line.startswith("command ")}
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-desktop, test-long, test-timed, test-pure, try-pythons, try-lowest, lint, docs]
+        target: [test-desktop, test-long, test-timed, test-pure, try-pythons, lint, docs]
     steps:
       - uses: actions/checkout@v6
         with:

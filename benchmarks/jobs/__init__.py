@@ -3,8 +3,6 @@
 Each is a function that runs one round. It raises GeneratorFailed unless every job that it started was done.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from benchmarks.jobs import libraries, patterns

@@ -4,8 +4,6 @@ A client is a generator: ``replies = yield connection.request(data)``. A bare ep
 or a client library, a round trip would cost the benchmark more CPU time than it costs Redis.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import time
@@ -23,7 +21,7 @@ from benchmarks.loads import CLIENTS, Plan
 PATIENCE_S = 30.0
 """A job that is not done so long after the end of its round is lost."""
 
-Client = Generator["Connection", list[Any], None]
+Client = Generator["Connection", list[Any]]
 
 
 @dataclass(frozen=True)

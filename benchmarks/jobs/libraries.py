@@ -4,8 +4,6 @@ BullMQ itself runs in Node.js. The Python libraries are too slow to keep a serve
 clients repeat its recorded requests with other IDs.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import importlib.util

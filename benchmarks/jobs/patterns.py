@@ -1,7 +1,5 @@
 """Three ways to pass messages without a library. A message counts when it has arrived."""
 
-from __future__ import annotations
-
 from benchmarks.applications import JOB_DATA
 from benchmarks.jobs.clients import PATIENCE_S, Client, Clients, Round
 from benchmarks.loadgen import LoadResult

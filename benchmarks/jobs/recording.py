@@ -1,7 +1,5 @@
 """Runs one job with a Python library, and records what it sends through redis-py."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """The systems that are measured, by the names that ``--peers`` uses."""
 
-from __future__ import annotations
-
 from benchmarks.peers.base import Peer, Unavailable
 from benchmarks.peers.etcd import Etcd
 from benchmarks.peers.pysyncobj import PySyncObj, PySyncObjTuned

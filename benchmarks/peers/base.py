@@ -1,7 +1,5 @@
 """The interface of a measured system (a "peer"): start it, find its leader, kill and restart members, stop it."""
 
-from __future__ import annotations
-
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Sequence

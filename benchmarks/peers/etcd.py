@@ -4,8 +4,6 @@ Everything except the load uses etcd's JSON interface. With ``-P 16`` each of th
 once, like a client with 16 tasks.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json
@@ -75,7 +73,7 @@ class Etcd(Peer):
             connection.request("POST", f"/v3/{method}", json.dumps(body))
             response = connection.getresponse()
             answer = json.loads(response.read())
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             return None
         finally:
             connection.close()

@@ -3,8 +3,6 @@
 There are two peers: one with the library's default settings, one with its fastest documented settings.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 

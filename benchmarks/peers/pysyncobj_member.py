@@ -13,8 +13,6 @@ linearizable read); DIRTYGET (from the local dictionary); PING; LEADER (the lead
 (replicated: the method of `ledger_machine.py`, on dictionaries).
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 import time

@@ -1,7 +1,5 @@
 """raftkv: three members with default settings (fsync on). The leader and one follower are measured separately."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ the SET, or as the last command of a pipeline. One WAIT covers all earlier write
 fastest way for a client.
 """
 
-from __future__ import annotations
-
 import functools
 from dataclasses import replace
 from pathlib import Path

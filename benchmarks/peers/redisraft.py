@@ -4,8 +4,6 @@ Like raftkv, it acknowledges a write when a majority has it on disk, and confirm
 installs it: two environment variables name the module and the redis-server that loads it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

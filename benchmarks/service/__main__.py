@@ -1,7 +1,5 @@
 """The command line, and the order of a run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -3,8 +3,6 @@
 Both services use it, because a full library would take more CPU time than the systems that are compared.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

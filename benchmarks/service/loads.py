@@ -1,7 +1,5 @@
 """The loads, their measurement, and the checks of their outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

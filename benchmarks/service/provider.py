@@ -1,7 +1,5 @@
 """A mock payment provider, which books each idempotency key once."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import closing, suppress

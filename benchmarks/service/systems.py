@@ -1,7 +1,5 @@
 """The servers and the client of each system, behind one interface. Everything listens on loopback only."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

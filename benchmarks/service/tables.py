@@ -1,7 +1,5 @@
 """The tables of a run, for the terminal and the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

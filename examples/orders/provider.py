@@ -66,7 +66,7 @@ class Handler(BaseHTTPRequestHandler):
         try:
             body = dict(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
             answer = self.server.account.answer(self.path, self.headers["Idempotency-Key"], body)
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             self._send(HTTPStatus.BAD_REQUEST, {})
             return
         if body.get("card") == "slow":

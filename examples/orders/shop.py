@@ -15,8 +15,6 @@ redis-cli -p 7001 order.place a3 tea 2 500 slow pay_within_ms 500     becomes ex
 
 Only pending and paid orders hold stock. The client chooses a unique ID for each order, such as a UUID, so it can safely
 repeat ORDER.PLACE. That ID is also the idempotency key, so not even a restore of a backup charges an order twice.
-
-Effects send the commands PAYMENT.*. Deny them to clients: -payment.accepted -payment.declined -payment.refunded.
 """
 
 import json
@@ -124,7 +122,7 @@ class Shop(raftkv.Machine):
         await self._post("/refunds", order_id, {"receipt": receipt})
         return raftkv.then(self.refunded, order_id)
 
-    @raftkv.write(name="payment.accepted")
+    @raftkv.write(name="payment.accepted", private=True)
     def accepted(self, order_id: str, receipt: str) -> None:
         """Record a payment, and refund it if the order has expired."""
         if (order := self.orders.get(order_id)) is None:
@@ -137,14 +135,14 @@ class Shop(raftkv.Machine):
             order.status = "refunding"
             self.refund(order_id, receipt)
 
-    @raftkv.write(name="payment.declined")
+    @raftkv.write(name="payment.declined", private=True)
     def declined(self, order_id: str) -> None:
         """Record that the card was declined."""
         if self.status(order_id) == "pending":
             self._release(self.orders[order_id], "declined")
             del self.unpaid_until[order_id]
 
-    @raftkv.write(name="payment.refunded")
+    @raftkv.write(name="payment.refunded", private=True)
     def refunded(self, order_id: str) -> None:
         """Record a refund."""
         if self.status(order_id) == "refunding":

@@ -7,8 +7,6 @@ A decision depends on the rules, the command's spec, its arguments and its datab
 that know the command decide alike. Scripts rely on this, because every member runs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, Literal, NamedTuple
@@ -103,7 +101,7 @@ class Patterns:
         """Each name that begins with one of these fits."""
 
     def fit(self, name: bytes) -> bool:
-        """Hot."""
+        """Whether a key or channel name matches one of the patterns."""
         if name.startswith(self._prefixes):
             return bool(name) or b"" in self._literal  # as in Redis, only the empty pattern fits an empty name
         return name in self._literal or _fits_any(name, self._others)
@@ -218,8 +216,8 @@ class Rights:
     # ---- quickly
 
     def passes(self, argv: list[bytes]) -> bool:
-        """Whether a command is certainly allowed in every database, and needs no preparation either. Hot. If the answer
-        is no, ask `denial`."""
+        """Whether a command is certainly allowed in every database, and needs no preparation either. This is the fast
+        path: if the answer is no, ask `denial`."""
         prefixes = self._key_prefixes.get(argv[0])
         if prefixes and len(argv) > 1 and argv[1].startswith(prefixes):
             return True
@@ -263,6 +261,8 @@ class Rights:
     def _quick_check(self, spec: Command) -> Check:
         if spec.name in SCRIPTS or spec.is_system:
             return _never
+        if spec.name == "exec" and self._scopes_allowing(spec):
+            return lambda argv: len(argv) == 1
         if spec.subcommands or spec.name in _PUBLISHING | _SUBSCRIBING | _SORTING or "movablekeys" in spec.flags:
             return _completely
         scopes = self._scopes_allowing(spec)
@@ -349,12 +349,13 @@ def _databases_of(spec: Command, argv: list[bytes], db: int | None) -> list[byte
         return [b"0"]
     if spec.kind in (LOCAL, ADMIN):
         has_data = spec.name in ("watch", "clusterscan") or "module" in spec.flags
+        has_data |= spec.name == "exec" and len(argv) > 1
     else:
         has_data = not spec.is_system and (spec.group != "scripting" or spec.name in SCRIPTS)
     selected = [b"*" if db is None else b"%d" % db] if has_data else []
     if spec.name == "copy":
         return selected + [value for option, value in pairwise(argv[3:]) if option.lower() == b"db"]
-    return selected + argv[2:] if spec.name == "move" else selected
+    return selected + argv[2:3] if spec.name == "move" else selected
 
 
 def _rank(denial: Denial) -> tuple[int, int]:

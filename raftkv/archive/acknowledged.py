@@ -4,8 +4,6 @@ The member decides that itself (`ReadBarrier` in `replica/read_index.py`). Its s
 been deposed, and its `commit` may include entries that are never committed.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.client.admin import AdminClient

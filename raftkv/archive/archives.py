@@ -1,13 +1,11 @@
 """The archives of one cluster: that of group 1, and those of the other groups beside it."""
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.archive.descriptions import extent_of
 from raftkv.archive.replay import NEVER, Moment
 from raftkv.errors import InvalidRequest
-from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import Archive, archives_of_other_groups
 
 BEHIND_MS_MAX: Final = 60_000
@@ -15,7 +13,10 @@ BEHIND_MS_MAX: Final = 60_000
 
 
 class ClusterArchives:
-    """others: group -> its archives, the oldest first. A group that was recovered may have several."""
+    """The archives of all groups of one cluster.
+
+    others: group -> its archives, the oldest first. A group that was recovered may have several.
+    """
 
     def __init__(self, first: Archive) -> None:
         """Raises OSError."""
@@ -56,7 +57,7 @@ class ClusterArchives:
 
 
 def check_has_entry(archive: Archive, index: int, *, is_limit: bool = False) -> None:
-    """Raises InvalidRequest if `index` is behind the end of the archive. `is_limit`: only if it looks like a Unix
+    """Raise InvalidRequest if `index` is behind the end of the archive. `is_limit`: only if it looks like a Unix
     time."""
     digits = str(index)
     times = {10: f"@{digits}", 13: f"@{digits[:10]}.{digits[10:]}"}

@@ -6,20 +6,16 @@ text can mean. If there is more than one, the text is refused, and the message s
 We do not use `datetime.fromisoformat`: it reads 14.05 as 14:00:00.050, and versions of Python differ in such cases.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re
 import zoneinfo
 from collections.abc import Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftkv.errors import InvalidRequest
-
-if TYPE_CHECKING:
-    from raftkv.archive.replay import Moment
+lazy from raftkv.archive.replay import Moment  # Windows cannot import it, and `raftkv status` uses this file
 
 FORMS: Final = "14:05, 'yesterday 14:05:30', '2030-01-31 14:05Z', '10m ago', @UNIXTIME, or the number of an entry"
 _UNIX_DIGITS_MAX: Final = 11
@@ -100,8 +96,6 @@ def is_moment(text: str) -> bool:
 
 def moment_of(text: str, now: datetime | None = None) -> Moment:
     """A time of day alone means its last occurrence. Raises BadMoment."""
-    from raftkv.archive.replay import Moment  # Not on Windows. `raftkv status` uses this file on all systems.
-
     words = _words(text)
     if found := _match(_ENTRY, words):
         return Moment(index=int(found[2]), group=int(found[1] or 0))

@@ -1,7 +1,5 @@
 """Archives, log positions and commands, as messages name them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

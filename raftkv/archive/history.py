@@ -6,8 +6,6 @@ key are shown. A machine that does not tell its changes gets all commands that n
 Of a transaction across groups, each group shows its own branch, at the entry that executes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final

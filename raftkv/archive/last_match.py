@@ -1,7 +1,5 @@
 """Finds the command of ``--before COMMAND``: the last one that matches, in any group or transaction across groups."""
 
-from __future__ import annotations
-
 from raftkv.archive.dates import described, entry_name
 from raftkv.archive.descriptions import extent_of
 from raftkv.archive.plan import CommandPattern, FoundCommand, GroupCut, RestoreBound
@@ -24,7 +22,10 @@ class CommandSearch:
         self._gaps: list[tuple[GroupCut, Gap]] = []
 
     def last_match(self) -> FoundCommand:
-        """Raises InvalidRequest if there is none, and StorageCorrupt if a gap may hide a later one."""
+        """Return the last command that matches.
+
+        Raises InvalidRequest if there is none, and StorageCorrupt if a gap may hide a later one.
+        """
         in_group = self._last_in_groups()
         in_transaction = self._last_in_transactions(in_group.sent.moment_us if in_group else 0)
         matches = [found for found in (in_group, in_transaction) if found is not None]
@@ -53,7 +54,7 @@ class CommandSearch:
         return last
 
     def _last_in(self, cut: GroupCut, since_ms: int) -> tuple[Sent | None, Gap | None]:
-        """Also return the newest gap that the search has passed."""
+        """Return the last match in one group, if any, and the newest gap that the search has passed."""
         gap = None
         with self._reporter.progress("searching", len(cut.archive.logs), in_bytes=False) as advance:
             for found in last_command(self._files, cut.archive, self._matches, cut.moment, self._machine, since_ms):

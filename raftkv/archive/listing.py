@@ -1,13 +1,12 @@
 """Lists the changes that `history.py` finds, over the backups, gaps and groups of an archive."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.archive.archives import BEHIND_MS_MAX, ClusterArchives, check_has_entry
 from raftkv.archive.dates import described, entry_name, shown_date
 from raftkv.archive.descriptions import ONLY_A_PART, extent_of, reached, shown_args, shown_command, title_of
@@ -18,7 +17,6 @@ from raftkv.archive.replay import NEVER, Gap, Moment, Replay, entries_to
 from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.redis.machine import RedisMachine
 from raftkv.replica.state import LoggedEntry
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable
 from raftkv.storage.archive import Archive
 
@@ -43,7 +41,7 @@ class ChangeListing:
         self._noted: GroupTable | None = None
 
     def run(self, directory: str, first: Moment, last: Moment) -> None:
-        """Raises InvalidRequest."""
+        """List the changes from `first` to `last` in all groups. Raises InvalidRequest."""
         archives = self._reader.find_archives(directory, first.date_ms if first.date_ms < NEVER else 0, last.date_ms)
         if archives.others or first.group or last.group:
             first, last = (_dated(archives, each, self._reader) for each in (first, last))
@@ -155,7 +153,7 @@ def _changes(
 
 
 class _Line(NamedTuple):
-    """change: without its cause, which may have large values. round_id: see `Sent`."""
+    """One line of the listing. change: without its cause, which may have large values. round_id: see `Sent`."""
 
     group: int
     change: PastChange

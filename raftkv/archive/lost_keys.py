@@ -6,11 +6,10 @@ other groups. Then the whole cluster is restored to that moment.
 A transaction that is open at the end of the archive counts as committed if any other group has committed it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.archive.archives import ClusterArchives
 from raftkv.archive.merging import merge_alone, snapshot_at
 from raftkv.archive.plan import RestoreTarget
@@ -24,14 +23,16 @@ from raftkv.errors import InvalidRequest
 from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG
 from raftkv.redis.engine.locks import KeySet
 from raftkv.replica.moments import US_PER_MS
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable
 from raftkv.sharding.transactions.entries import Decisions
 
 
 class LostGroup(NamedTuple):
-    """share_in: database -> the keys that are lost. decisions: those that the other groups still know."""
+    """A group whose keys are to be restored.
+
+    share_in: database -> the keys that are lost. decisions: those that the other groups still know.
+    """
 
     number: int
     cluster_id: str
@@ -52,7 +53,9 @@ class LostGroup(NamedTuple):
 
 
 class LostKeys(NamedTuple):
-    """replay: has only the keys of the lost slots. date_ms: later writes are missing.
+    """The restored keys of a lost group.
+
+    replay: has only the keys of the lost slots. date_ms: later writes are missing.
     decisions: those that the group knew then.
     torn: for later transactions with a part in this group, a write in another one, oldest first.
     """
@@ -73,7 +76,10 @@ def from_backup(reader: ArchiveReader, path: str, lost: LostGroup) -> LostKeys:
 
 
 def from_archive(reader: ArchiveReader, directory: str, lost: LostGroup, until: Moment | None, now_ms: int) -> LostKeys:
-    """`until`: None for the end of the group's archive. Raises InvalidRequest and StorageCorrupt."""
+    """Restore a lost group's keys from its archive.
+
+    `until`: None for the end of the group's archive. Raises InvalidRequest and StorageCorrupt.
+    """
     decisions: Decisions = {}
     if until is None:
         archives = reader.find_archives(directory, NEVER, NEVER)

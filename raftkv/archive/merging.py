@@ -11,8 +11,6 @@ no address of the old one. So are the sessions: each group knows only the number
 Each group has a running time of its own. So the times in keys are shifted, and keep their dates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, suppress
 from itertools import islice, takewhile
@@ -21,6 +19,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.archive.settling import settled
 from raftkv.commands.shares import EMPTY_SHARE, Share
 from raftkv.commands.slots import DatabaseOwner
@@ -32,6 +31,7 @@ from raftkv.redis.engine.versions import ROUNDS_SINCE
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.snapshot import (
+    ProtectedKeys,
     Record,
     ShortStrings,
     SnapshotEnd,
@@ -44,7 +44,6 @@ from raftkv.redis.snapshot import (
 from raftkv.redis.types.registry import Registry
 from raftkv.replica.snapshots.slices import MACHINE, SYSTEM_MACHINE, Slices
 from raftkv.replica.system.state import SystemState
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import groups_in, shard_state, transactions_in
 from raftkv.sharding.state_hook import with_sharding
 from raftkv.sharding.table import GroupMembers, GroupTable
@@ -54,7 +53,7 @@ from raftkv.storage.interface import SnapshotMeta
 from raftkv.storage.snapshot_format import SnapshotFile
 from raftkv.wording import counted
 
-_NOT_SHARED: Final = (ShortStrings, ValuePieces, StoredCatalog, WatchedKeys, SnapshotEnd)
+_NOT_SHARED: Final = (ShortStrings, ValuePieces, StoredCatalog, ProtectedKeys, WatchedKeys, SnapshotEnd)
 _HIDDEN: Final = -1
 
 
@@ -92,7 +91,8 @@ Fetch = Callable[[int, str], GroupSnapshot]
 
 
 def snapshot_at(files: Files, path: str) -> GroupSnapshot:
-    """Raises OSError and StorageCorrupt."""
+    """Read a snapshot file's metadata, group table and transactions. Its keys are read on demand. Raises OSError and
+    StorageCorrupt."""
 
     def slices() -> Slices:
         with closing(SnapshotFile(files, path, TAKE_ANOTHER)) as file:
@@ -117,9 +117,9 @@ def check_whole(path: str, table: GroupTable | None, to_do: str) -> None:
 
 
 def in_transactions(table: GroupTable) -> set[int]:
-    """The groups that may take part in transactions across groups. A move may have made a database spread by now."""
+    """The groups that may take part in transactions across groups. A move may have sharded a database by now."""
     moving = () if table.move is None else (table.move.source, table.move.target)
-    groups = {*moving, *(group for owner in table.owners.values() if owner.is_spread for group in owner.groups)}
+    groups = {*moving, *(group for owner in table.owners.values() if owner.is_sharded for group in owner.groups)}
     return groups | {FIRST_GROUP} if groups and table.cluster_version >= ROUNDS_SINCE else groups
 
 
@@ -211,6 +211,9 @@ def merge_found(
                                 kept.append(each)
                     elif isinstance(record, StoredCatalog) and (share := own.get(record.database)):
                         kept += [replace(record, database=share.database)] if share.has(CATALOG_KEY) else []
+                    elif isinstance(record, ProtectedKeys) and (share := own.get(record.database)):
+                        names = [*filter(share.has, record.names)]
+                        kept += [ProtectedKeys(share.database, names)] if names else []
                     elif snapshot is first and not isinstance(record, _NOT_SHARED):
                         kept.append(record)
                 if kept:

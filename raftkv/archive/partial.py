@@ -5,20 +5,18 @@ each one has a copy of the users, the settings and the libraries. An open transa
 has committed it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.archive.dates import shown_date
 from raftkv.archive.lost_keys import LostGroup, LostKeys
 from raftkv.archive.merging import GroupSnapshot, merge_found
 from raftkv.commands.shares import Share
 from raftkv.redis.snapshot import ShortStrings, ValuePieces, records_in
 from raftkv.replica.snapshots.slices import MACHINE, Slices
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import GroupTable, superseding
 from raftkv.storage.interface import SnapshotMeta
 
@@ -26,7 +24,10 @@ RestoreLost = Callable[[LostGroup], LostKeys]
 
 
 def merge_survivors(restore: RestoreLost | None, survivors: Mapping[int, GroupSnapshot]) -> tuple[SnapshotMeta, Slices]:
-    """Raises DoNotFit, and as `restore`."""
+    """Merge the surviving groups' snapshots. `restore`, if given, supplies the keys of the other groups.
+
+    Raises DoNotFit, and as `restore`.
+    """
     table = _newest_table([each.table for each in survivors.values() if each.table is not None])
     found = {table.number: survivors[table.number], **survivors}
     with_keys = {FIRST_GROUP, *(group for owner in table.owners.values() for group in owner.groups)}

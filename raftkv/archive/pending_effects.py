@@ -4,12 +4,11 @@ Arguments are stored by position, without the names of their parameters. So only
 an error. For swapped parameters or another unit, the user gets a list of what each parameter would receive.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from raftkv.commands.replies import printable
+from raftkv.machine.declared.annotations import annotation_texts
 from raftkv.machine.declared.effects import DeclaredEffect
 from raftkv.machine.declared.machine import declared_machine, executor_of
 from raftkv.machine.interface import Effect, StateMachine
@@ -17,7 +16,10 @@ from raftkv.wording import counted
 
 
 class PendingEffects:
-    """listed: a line for each name. problems: the calls that would fail at every retry."""
+    """The durable effects in an outbox, checked against a machine's methods.
+
+    listed: a line for each name. problems: the calls that would fail at every retry.
+    """
 
     def __init__(self, machine: StateMachine, outbox: Iterable[Effect]) -> None:
         self.listed: list[str] = []
@@ -46,11 +48,10 @@ class PendingEffects:
 def _parameter_labels(effect: DeclaredEffect) -> dict[int, str]:
     """Return position -> the name and annotation of the parameter that takes it."""
     _, *parameters = effect.signature.parameters.values()
-    labels = {}
+    labels, texts = {}, annotation_texts(effect.method)
     for position, each in enumerate(parameters):
         if each.kind in (each.POSITIONAL_ONLY, each.POSITIONAL_OR_KEYWORD):
-            kind = each.annotation.__name__ if isinstance(each.annotation, type) else each.annotation
-            labels[position] = each.name if each.annotation is each.empty else f"{each.name} ({kind})"
+            labels[position] = f"{each.name} ({texts[each.name]})" if each.name in texts else each.name
     return labels
 
 

@@ -4,8 +4,6 @@
 The archive may also end before the moment of `--until`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -60,7 +58,10 @@ def _not_waited(reason: str) -> NotDone:
 
 
 def _is_of(archive: Archive, status: MemberStatus) -> bool:
-    """`status`: that of a member with the archive's cluster id."""
+    """Whether the archive may be of the same history as a member.
+
+    `status`: that of a member with the archive's cluster id.
+    """
     return not (archive.histories and status.history) or status.history in archive.histories
 
 

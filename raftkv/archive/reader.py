@@ -1,7 +1,5 @@
 """Reads archives: finds them, loads their backups, and looks up entries."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial

@@ -1,8 +1,6 @@
 """Reads a backup, an archive or a stopped member's data directory as snapshots and entries. It takes no lock, and
 changes no file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
@@ -44,7 +42,10 @@ class Recording(NamedTuple):
 
 
 def recordings_at(files: Fetcher, path: str, *, is_folder: bool) -> list[Recording]:
-    """Raises InvalidRequest, StorageCorrupt and OSError."""
+    """Return the recordings in a backup, a data directory or an archive.
+
+    Raises InvalidRequest, StorageCorrupt and OSError.
+    """
     if not is_folder:
         return [Recording(path, [path], lambda _after: iter(()))]
     if not is_url(path) and IDENTITY in Files().list(path):
@@ -94,7 +95,7 @@ class _StoredLog:
         self.start = min(self._older_terms, default=compacted + 1) - 1
 
     def _written(self) -> Iterator[Entry]:
-        """Also yields entries that were replaced later."""
+        """Yield all entries in the log's files, including those that were replaced later."""
         for batch in LogScan(self._files, self._directory).batches():
             yield from (batch.content_of(frame) for frame in batch.frames if frame[0] == ENTRY)
 

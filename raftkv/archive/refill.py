@@ -3,8 +3,6 @@
 This is the source's side of a move, for a source that is gone. `sharding/recovery/entries.py` has the steps.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -13,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.client.admin import AdminClient
 from raftkv.client.resharding import connected_addresses, owner_in
 from raftkv.client.slot_plans import Plan
@@ -24,7 +23,6 @@ from raftkv.errors import RaftkvError
 from raftkv.redis.engine.catalog import CATALOG_KEY, Catalog
 from raftkv.redis.engine.database import Database
 from raftkv.redis.types.codec import ChunkSize
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.moves.chunks import chunks_of
 from raftkv.sharding.recovery.entries import Claim, Refill
 
@@ -91,8 +89,11 @@ def steps_of(
     now_ms: Callable[[], int],
     catalog: Catalog | None = None,
 ) -> Iterator[Refill | Claim]:
-    """`now_ms`: returns the present in the running time of `restored`, so that keys keep their expiry dates.
-    `catalog`: replaces that of `restored`."""
+    """Yield the steps that give a lost group's slots of one prefix, with their restored keys, to another group.
+
+    `now_ms`: returns the present in the running time of `restored`, so that keys keep their expiry dates.
+    `catalog`: replaces that of `restored`.
+    """
     counts, slots = count(1), share.slots_of(prefix)
     if restored is None:
         entries = catalog.entries if catalog is not None and CATALOG_KEY in share else {}

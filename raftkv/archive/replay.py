@@ -3,8 +3,6 @@
 Nothing leaves this process: no reply, no message, no effect. Durable effects only enter the outbox.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
@@ -141,7 +139,7 @@ def _cut(archived: LoggedEntry, commands: int) -> LoggedEntry:
 
 
 def empty_state(machine: StateMachine, records: Iterable[MachineRecord], members: Membership) -> ReplicatedState:
-    """`records`: see `start_machine`."""
+    """Start `machine`, and return its state before any entry. `records`: see `start_machine`."""
     system = with_sharding(start_machine(machine, records))
     return ReplicatedState(machine, system, members, LogTime(machine, lambda _what, _error: None, 0), Meter())
 
@@ -188,7 +186,7 @@ class Replay:
         """Whether the state was merged from the snapshots of groups. Then no log index describes it."""
 
     def apply(self, archived: LoggedEntry) -> Context:
-        """Raises ReplayDiffers."""
+        """Apply one archived entry. Raises ReplayDiffers."""
         self._term = archived.entry.term
         return self.state.replay(archived)
 

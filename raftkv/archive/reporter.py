@@ -1,7 +1,5 @@
 """How long operations report their progress. The command line has the `Reporter` that prints."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The commands in archived entries, as their clients have sent them. Nothing is executed here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ A branch is committed if its decider has the note at the same moment, and aborte
 (`sharding/transactions/entries.py`). No note is missing: it is forgotten at a later moment than the last `Commit`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import count

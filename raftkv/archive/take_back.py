@@ -4,8 +4,6 @@ The keys take the way of all data from elsewhere: an RDB file, and `raftkv impor
 a failover on the way does no harm. The cluster's own keys stay as they are (`import_export/own_keys.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum
@@ -19,9 +17,10 @@ from raftkv.archive.descriptions import reached, shown_args
 from raftkv.archive.replay import Replay
 from raftkv.archive.reporter import Reporter
 from raftkv.client.connection import background_tasks
-from raftkv.errors import InvalidRequest
+from raftkv.errors import CommandError, InvalidRequest
 from raftkv.import_export.carrier import STATE_KEY, Carrier, ask_in
 from raftkv.import_export.exporting import export
+from raftkv.import_export.indexes import SEARCH_EXTENSION, covering_indexes
 from raftkv.import_export.own_keys import STREAM, check_replacing, left_by_import, own_keys
 from raftkv.redis.change_stream import stream_keys
 from raftkv.redis.engine.catalog import EMPTY_CATALOG
@@ -86,15 +85,41 @@ def select_keys(
             " the moment"
         )
     reporter.note(f"keys that match at {reached(replay)}: {count:,}")
-    if any(db.values and db.catalog.entries for db in keyspace.databases):
-        reporter.warn("index definitions are not restored: if a flush has dropped them, create the indexes again")
-    for db in keyspace.databases:
-        db.catalog = EMPTY_CATALOG
+    extensions = {name for db in keyspace.databases if db.values for name in db.catalog.entries}
+    for name in sorted(extensions - {SEARCH_EXTENSION}):
+        reporter.warn(f"the definitions of the extension {name} are not restored: a flush may have dropped them")
     return keyspace
 
 
+def missing_indexes(keyspace: Keyspace, address: str, password: str) -> list[str]:
+    """Return a sentence for each search index of the selected keys that the cluster lacks. Raises NotDone."""
+
+    async def missing_in(carrier: Carrier, database: int, names: set[bytes]) -> list[str]:
+        try:
+            [present] = await ask_in(carrier, database, [("FT._LIST",)])
+            problem = "is missing in the cluster. Create it and its aliases again, with FT.CREATE and FT.ALIASADD"
+        except CommandError as error:
+            present, problem = (), f"may be missing in the cluster, which has refused FT._LIST: {error}"
+        missing = sorted(names.difference(present))
+        return [f"the search index {shown_args([name])} of database {database} {problem}" for name in missing]
+
+    async def ask() -> list[str]:
+        sentences = []
+        async with background_tasks() as nursery:
+            carrier = Carrier([address], password, nursery)
+            for db in keyspace.databases:
+                if names := covering_indexes(db):
+                    sentences += await missing_in(carrier, db.number, names)
+        return sentences
+
+    return trio.run(ask)
+
+
 @contextmanager
-def as_rdb_file(replay: Replay) -> Iterator[Path]:
+def as_rdb_file(replay: Replay, keyspace: Keyspace) -> Iterator[Path]:
+    """Write the selected keys to a temporary file. This drops the catalogs, which no command could store."""
+    for db in keyspace.databases:
+        db.catalog = EMPTY_CATALOG
     with TemporaryDirectory(prefix="raftkv-restore-") as directory:
         backup, rdb = Path(directory, "keys.backup"), Path(directory, "keys.rdb")
         with backup.open("wb") as output:

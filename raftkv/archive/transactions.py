@@ -5,8 +5,6 @@ its `Decide`, and last the branches of the other groups. If the archives end bef
 A round counts as one transaction.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
@@ -41,8 +39,11 @@ ABORT_LATER_MS_MAX: Final = 30_000
 
 
 class PastTransaction(NamedTuple):
-    """decision: the change that has committed it, or one that has prepared it if no archive has that.
-    archive, archived, position: where this stands. branches: by group. left_out: of a round."""
+    """A transaction across groups, as found in the archives.
+
+    decision: the change that has committed it, or one that has prepared it if no archive has that.
+    archive, archived, position: where this stands. branches: by group. left_out: of a round.
+    """
 
     decision: AnyDecision | AnyPrepare
     archive: Archive

@@ -1,7 +1,5 @@
 """``raftkv backup``: make a backup (`archive/backup.py`), or check one."""
 
-from __future__ import annotations
-
 import sys
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """``raftkv call``: sends one command, on machines that have no redis-cli."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """``raftkv check-code``: prints the result of `archive/code_check.py`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from raftkv.archive.code_check import CodeCheck

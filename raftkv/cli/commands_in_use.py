@@ -1,11 +1,9 @@
-"""Before a database is spread: watch its clients, and find the commands that would be refused or span shards.
+"""Before a database is sharded: watch its clients, and find the commands that would be refused or span shards.
 
 MONITOR shows only the clients of one member, and any member serves every database. So all members are watched, each by
 a thread. MONITOR does not show which keys a script touches, so every script is named, unless its keys and arguments
 stay in whole prefixes of one group. Nor does it show which commands were sent as one pipeline.
 """
-
-from __future__ import annotations
 
 import re
 from collections.abc import Sequence
@@ -68,9 +66,12 @@ class Finding:
 
 @dataclass
 class Findings:
-    """commands: how many had keys of the database. found: by (what, why). gaps: why members were not watched.
+    """What watching the clients of a database has shown.
+
+    commands: how many had keys of the database. found: by (what, why). gaps: why members were not watched.
     spanning: the commands that stay in one shard, and would span several, alone or with their transaction.
-    unsuitable_prefixes: those that should not be sharded, because scripts or commands on several keys use them."""
+    unsuitable_prefixes: those that should not be sharded, because scripts or commands on several keys use them.
+    """
 
     commands: int = 0
     spanning: Finding = field(default_factory=Finding)
@@ -230,7 +231,7 @@ class MonitorReader:
 
 
 def _unquoted(text: bytes) -> list[bytes]:
-    """`text`: the quoted arguments, without the first quote."""
+    """Split a line of MONITOR into the command's arguments. `text`: the quoted arguments, without the first quote."""
     if b"\\" in text:
         argv = [arg.decode("unicode_escape").encode("latin-1") for arg in _ARG.findall(b'"' + text)]
     else:

@@ -5,8 +5,6 @@ before the first process starts: one clear error is better than the same complai
 runs the processes.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -30,6 +28,9 @@ from raftkv.portable import require_supported_system
 from raftkv.storage.directory import load_identity
 from raftkv.storage.files import Files
 from raftkv.wording import counted
+lazy from raftkv.cli.dev_reload import source_directories, watch_sources
+lazy from raftkv.cli.machine_commands import example_write
+lazy from raftkv.server.machine_loading import load_class
 
 
 class BasePorts(NamedTuple):
@@ -86,8 +87,6 @@ def run_cluster(
 
 
 def _source_watcher(names: Sequence[str], console: Console) -> SourceWatcher:
-    from raftkv.cli.dev_reload import source_directories, watch_sources  # takes long
-
     directories = source_directories(names)
     console.print(f"Watching the Python files in {escape(', '.join(map(str, directories)))}")
     return partial(watch_sources, directories)
@@ -172,8 +171,6 @@ def check_owner(data: Path, members: list[LocalMember], machine: str) -> None:
         )
     if identity is None or identity.machine == machine:
         return
-    from raftkv.server.machine_loading import load_class  # takes long
-
     name = getattr(load_class(machine), "name", identity.machine)  # the members complain if it has none
     if identity.machine != name:
         raise InvalidRequest(
@@ -209,8 +206,6 @@ def _first_steps(machine: str, port: int) -> str:
     call = f"  or write   {raftkv_command()} call --at :{port}"
     if machine == "redis":
         return f"{call} SET greeting hello\n"
-    from raftkv.cli.machine_commands import example_write  # takes long
-
     listing = f"  commands   {raftkv_command()} help --machine {shlex.quote(machine)}\n"
     with suppress(Exception):  # the members report what is wrong with the user's code
         if example := example_write(machine):

@@ -1,7 +1,5 @@
 """What ``raftkv dev`` says about a running cluster. It comes from the members' log lines, and from their status."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -24,7 +22,6 @@ COMMON: Final = (
     "wrong_setting",
     "stopped",
     "user_code",
-    "replay_with_changed_code",
     "machine_raised",
     "results_differ",
 )
@@ -51,7 +48,7 @@ def plain_line(line: str) -> Text | None:
     try:
         fields = json.loads(line)
         level, event = str(fields.pop("level")), str(fields.pop("event"))
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return Text.from_ansi(line)
     if level not in LEVEL_STYLES or event in TOLD_OTHERWISE:
         return None
@@ -95,7 +92,10 @@ class ClusterNews:
 
 
 def _state_of(answers: Sequence[MemberStatus | RaftkvError]) -> str:
-    """Empty during an election, and while members are busy. Both end by themselves."""
+    """Say who leads, or that the cluster has no majority.
+
+    Empty during an election, and while members are busy. Both end by themselves.
+    """
     if leader := leader_of(answers):
         return _who_leads(leader)
     heard = statuses_in(answers)

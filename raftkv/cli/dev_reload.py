@@ -1,7 +1,5 @@
 """The file watcher of ``raftkv dev --reload``. `local_cluster.py` restarts the members."""
 
-from __future__ import annotations
-
 import importlib.util
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

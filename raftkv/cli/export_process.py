@@ -5,8 +5,6 @@ It reads a snapshot from its standard input, and writes an RDB file to its stand
 error is a warning. After a failure, the last line is the reason.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys
@@ -15,9 +13,17 @@ from raftkv.errors import RaftkvError
 from raftkv.import_export.exporting import export
 from raftkv.portable.resources import limit_heap
 from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.redis.rdb.listpack import LengthForm
 
 
-def main(*, member_pid: int, server: TargetServer, only_functions: bool, memory_bytes_max: int) -> str | None:
+def main(
+    *,
+    member_pid: int,
+    server: TargetServer,
+    length_form: LengthForm | None,
+    only_functions: bool,
+    memory_bytes_max: int,
+) -> str | None:
     """Return the reason of a failure."""
 
     def warn(reason: str) -> None:
@@ -31,7 +37,15 @@ def main(*, member_pid: int, server: TargetServer, only_functions: bool, memory_
         limit_heap(memory_bytes_max)
     try:
         with open(sys.stdout.fileno(), "wb", closefd=False) as output:
-            export("/dev/stdin", output, end_with_member, only_functions=only_functions, server=server, warn=warn)
+            export(
+                "/dev/stdin",
+                output,
+                end_with_member,
+                only_functions=only_functions,
+                server=server,
+                length_form=length_form,
+                warn=warn,
+            )
     except MemoryError:
         return "a large value does not fit into the free memory. Give the machine or container more memory"
     except (OSError, RaftkvError) as error:

@@ -1,7 +1,5 @@
 """``raftkv history``: list what has changed keys, or removed many (`archive/listing.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import typer

@@ -1,7 +1,5 @@
 """``raftkv import`` and ``raftkv export``: move data from Redis and back. The work is done in raftkv/import_export/."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -250,9 +248,9 @@ def export_file(
     only_functions: bool = False,
     server: TargetServer = "redis",
     machine_for: MachineFor | None = None,
-) -> None:
-    """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Raises InvalidRequest,
-    NotDone and StorageCorrupt."""
+) -> bool:
+    """Write all data of a cluster, or of a backup, as an RDB file. ``-`` is the standard output. Return
+    `Exported.is_safe`. Raises InvalidRequest, NotDone and StorageCorrupt."""
     is_output = str(path) == "-"
     if not is_output:
         check_new(path, force)
@@ -265,14 +263,13 @@ def export_file(
                 check_whole(source, snapshot.table, "Export the cluster, or a file of `raftkv backup`")
                 warn_if_partial(snapshot.meta, TERMINAL)
             with progress_bar("exporting", os.stat(source).st_size) as on_bytes:
+                write = partial(export, on_bytes=on_bytes, only_functions=only_functions, server=server, warn=_warn)
                 if is_output:
-                    export(
-                        source, sys.stdout.buffer, on_bytes, only_functions=only_functions, server=server, warn=_warn
-                    )
+                    _, is_safe = write(source, sys.stdout.buffer)
                     sys.stdout.flush()
-                    return
+                    return is_safe
                 with open(Files().create_anew(str(part)), "wb") as output:
-                    keys = export(source, output, on_bytes, only_functions=only_functions, server=server, warn=_warn)
+                    keys, is_safe = write(source, output)
                     output.flush()
                     Files().fdatasync(output.fileno())
         with RdbFile(str(part)) as file, progress_bar("checking", file.size_bytes) as on_bytes:
@@ -284,6 +281,7 @@ def export_file(
         with contextlib.suppress(OSError):
             part.unlink()
     print_line(f"{counted(keys, 'key')} {'is' if keys == 1 else 'are'} in {path}")
+    return is_safe
 
 
 def _show(report: Report, took_s: float | None) -> None:

@@ -3,17 +3,15 @@
 A connection to the peer port is enough: the command has no secret, and a member that is busy answers nothing.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 
 import trio
 
+from raftkv.addresses import split_address
 from raftkv.datadir.recovery import RecoveryPlan
 from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime.peers.streams import PROBE
-from raftkv.settings import split_address
 
 CONNECT_S_MAX: Final = 2.0
 

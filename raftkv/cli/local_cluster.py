@@ -8,8 +8,6 @@ so are the members (`portable/children.py`). That is safe: a killed member loses
 that thread is the parent. trio ends idle worker threads after some seconds, and the kernel would then kill the members.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil
@@ -249,7 +247,7 @@ class LocalCluster:
         """Print a line. If the output is gone, as with ``raftkv dev | head``, stop as if the terminal was closed."""
         try:
             self._console.print(line)
-        except (OSError, SystemExit):  # rich turns a broken pipe into SystemExit
+        except OSError, SystemExit:  # rich turns a broken pipe into SystemExit
             self._console.quiet = True
             if not self._is_exiting:  # a second signal would kill the members
                 signal.raise_signal(signal.SIGHUP)
@@ -337,5 +335,5 @@ def _is_ready(member: LocalMember) -> bool:
         with closing(HTTPConnection(HOST, member.http_port, timeout=POLL_SECONDS)) as connection:
             connection.request("GET", "/readyz")
             return connection.getresponse().status == 200
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False

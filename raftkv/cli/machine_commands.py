@@ -4,8 +4,6 @@ The output is a table on a terminal, and otherwise one command on each line, wit
 is the command's usage and the rest of its docstring.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterable, Sequence

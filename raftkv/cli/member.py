@@ -6,8 +6,6 @@ terminal shows how much of the log the changed member has.
 With several groups, a command that names a member concerns its group. The others go over all groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -15,6 +13,7 @@ import typer
 from msgspec.structs import asdict
 from rich.text import Text
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.cli.options import full_address
 from raftkv.cli.status import print_json
 from raftkv.cli.tables import print_line, print_table, spinner
@@ -24,7 +23,6 @@ from raftkv.client.protocol import Unreachable, reason_of
 from raftkv.client.status import GroupList, ListedGroup, MemberStatus
 from raftkv.commands.failures import Reason
 from raftkv.errors import CommandError, InvalidRequest, NotDone, OutcomeUnknown
-from raftkv.settings import FIRST_GROUP
 from raftkv.wording import counted
 
 VERDICT_STYLES = {"equal": "green", "differs": "bold red"}
@@ -51,7 +49,7 @@ def add(member_id: int, address: str, learner: bool, at: str, password: str, gro
 
 
 def change(action: str, member_id: int, at: str, password: str) -> None:
-    """`action`: one of OUTCOMES."""
+    """Send RAFT.NODE `action` to the member's shard, and print the outcome. `action`: one of OUTCOMES."""
     command, admin = ["RAFT.NODE", action, str(member_id)], _admin(at, password)
     groups = admin.groups()
     own_group = _group_with(groups, member_id)
@@ -134,7 +132,7 @@ def _rows_of_other_group(group: ListedGroup, admin: AdminClient) -> list[dict[st
 
 
 def _rows_at(admin: AdminClient, shard: int) -> list[dict[str, Any]] | None:
-    """None: no member of this shard answers there."""
+    """Return the rows of RAFT.NODE LIST at one address. None: no member of this shard answers there."""
     try:
         connection, status = admin.connect_with_status()
         with connection:

@@ -3,12 +3,12 @@
 Nothing here imports the server or the client: see `commands.py`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 
 import typer
+
+lazy from raftkv.client.protocol import complete_address
 
 Password = Annotated[
     str,
@@ -68,8 +68,6 @@ def explained(error: Exception) -> str:
 
 def full_address(text: str) -> str:
     """`text` as host:port. ``:7001`` is a port of this machine. Raises BadParameter if `text` is not an address."""
-    from raftkv.client.protocol import complete_address
-
     try:
         return complete_address(text)
     except ValueError as error:

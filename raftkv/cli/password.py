@@ -4,8 +4,6 @@ Whoever may write to a member's data directory is trusted. The command puts a ha
 finds this file within a second, and puts the hash into the log, for all members (`runtime/shared_settings.py`).
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

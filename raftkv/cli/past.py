@@ -1,7 +1,5 @@
 """Parses ``--until`` and ``--before``. `archive/restore.py` makes the state of that moment."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Which prefixes ``raftkv spread`` suggests: those of the most keys in a sample."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

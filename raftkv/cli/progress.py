@@ -1,7 +1,5 @@
 """Progress bars, and the `Reporter` through which `archive/` reaches the terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

@@ -8,8 +8,7 @@ Both can lose acknowledged writes. So the command first says what it is going to
 data directory says what was done.
 """
 
-from __future__ import annotations
-
+import re
 import sys
 import time
 from collections.abc import Iterable
@@ -20,6 +19,7 @@ from pathlib import Path
 import trio
 import typer
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.cli.listening import listening_voters
 from raftkv.cli.restore import members_table
 from raftkv.datadir import origin
@@ -29,8 +29,8 @@ from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.datadir.skipped_entries import FILE
 from raftkv.errors import InvalidRequest, NotDone
 from raftkv.raft.membership import Membership
-from raftkv.settings import FIRST_GROUP
 from raftkv.storage.files import Files
+from raftkv.wording import counted
 
 NOT_KNOWN_TO_BE_COMMITTED = """
 This member does not know whether the entry was ever committed. Skip it only if members crashed at it, or were killed
@@ -82,9 +82,12 @@ def execute(recovery: Recovery, directory: Path, next_steps: str = "") -> None:
     Files().give_to_owner(str(directory))
 
 
-def skip_entry(directory: Path, index: int, yes: bool) -> None:
-    """Let the member in `directory` skip the log entry at `index`."""
-    with held(Files(), str(directory), time.sleep), closing(SkipOperation(str(directory), index)) as skipping:
+def skip_entry(directory: Path, indexes: str, yes: bool) -> None:
+    """Let the member in `directory` skip the log entry INDEX. INDEX-LAST also names the outcomes that follow it."""
+    if (named := re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", indexes)) is None:
+        raise InvalidRequest(f"--without-entry takes an index such as 57, or a range such as 57-60, not {indexes!r}")
+    index, last = int(named[1]), int(named[2] or 0)
+    with held(Files(), str(directory), time.sleep), closing(SkipOperation(str(directory), index, last)) as skipping:
         entry, owner, others = skipping.entry, skipping.owner, skipping.others
         if skipping.is_skipped:
             typer.echo(f"Member {owner.member_id} skips entry {index} already. Nothing was changed.")
@@ -101,13 +104,16 @@ def skip_entry(directory: Path, index: int, yes: bool) -> None:
         typer.echo(
             f"Before you start this member, stop the other members ({_listed(others)}), and run this command for the"
             " data directory of each. Members that do not skip the same entries refuse to work together.\n"
-            f"  raftkv recover DIR --without-entry {index}"
+            f"  raftkv recover DIR --without-entry {indexes}"
         )
 
 
 def _what_is_skipped(skipping: SkipOperation) -> str:
     entry, owner = skipping.entry, skipping.owner
     commands = "\n".join(f"  {text}" for text in entry.commands)
+    if skipping.following:
+        later = counted(len(skipping.following), "later outcome")
+        commands += f"\n  and {later} of the machine's writes, up to entry {skipping.following[-1].index}"
     doubt = "" if skipping.is_committed else NOT_KNOWN_TO_BE_COMMITTED
     return f"""\
 Member {owner.member_id} of cluster {owner.cluster_id} will skip entry {entry.index} of term {entry.term}, which has:
@@ -171,6 +177,7 @@ def _next_steps(plan: RecoveryPlan, group: int) -> str:
 Start this member with the same settings as before, unless it runs. Do not change cluster.members either: it says how
 the cluster began, not who belongs to it now. The member leads at once. Others join it with new numbers:
   raftkv serve --id NEW --data DIR{in_group} --join HOST:PORT
+With node.id = "auto", empty their directories instead, and start them as usual. They join by themselves.
 """
     if others:
         report += f"""\

@@ -1,7 +1,5 @@
 """``raftkv restore``: make the data directory of a member of a new cluster (`datadir/backup.py`)."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence
@@ -12,6 +10,7 @@ from typing import NamedTuple
 
 import typer
 
+from raftkv.addresses import split_address
 from raftkv.archive.backup import examined, warn_if_partial
 from raftkv.archive.dates import described
 from raftkv.archive.replay import MachineFor, Replay, executable_snapshot
@@ -25,7 +24,7 @@ from raftkv.datadir.backup import check_empty, new_cluster_id, restore_backup, r
 from raftkv.datadir.origin import ClusterOrigin, cluster_id
 from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.replica.machine_start import check_schema
-from raftkv.settings import NAME_PATTERN, Settings, split_address
+from raftkv.settings import NAME_PATTERN, Settings
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
 
@@ -78,7 +77,8 @@ def restore_file(
 
 
 def _check_schema(source: Source, machine_for: MachineFor) -> None:
-    """Raises SchemaChanged. A single backup is only copied, so its machine need not be installed here."""
+    """Raise SchemaChanged if the machine does not fit the backup's schema. A single backup is only copied, so its
+    machine need not be installed here."""
     with suppress(InvalidRequest, StorageCorrupt):
         check_schema(machine_for(source.files, source.path), record_at(source.files, source.path))
 

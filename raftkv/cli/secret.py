@@ -1,7 +1,5 @@
 """``raftkv secret``: make the secret that all members of a cluster share. `datadir/secret.py` says what it is for."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import typer

@@ -3,8 +3,6 @@
 ``conf/raftkv.toml`` has the same text. `make fix` writes it, and a test compares the two.
 """
 
-from __future__ import annotations
-
 import textwrap
 import typing
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The backup or archive that a command names: a path, or an address in a bucket."""
 
-from __future__ import annotations
-
 import os.path
 import threading
 from collections.abc import Iterator
@@ -21,7 +19,7 @@ from raftkv.storage.stores import Store, is_url, store_of, without_end_slash
 
 
 class Source(NamedTuple):
-    """files: reads everything there."""
+    """An opened backup or archive. files: reads everything there."""
 
     path: str
     files: Fetcher
@@ -33,7 +31,7 @@ def retrying_store(path: str) -> Store:
 
 
 def _wait_to_retry(seconds: float, error: OSError, closed: threading.Event | None = None) -> None:
-    """closed: ends the retries of threads that read ahead."""
+    """Warn of a failed request, and wait before its retry. closed: ends the retries of threads that read ahead."""
     closed = closed or threading.Event()
     if not closed.is_set():
         warn(f"{error.filename}: {error.strerror}. Retrying in {seconds:g} s")
@@ -62,7 +60,7 @@ def exists(path: str) -> bool:
 
 @contextmanager
 def opened(address: str, key_file: Path | None) -> Iterator[Source]:
-    """Raises BadParameter, InvalidRequest and OSError."""
+    """Open a backup or an archive for the duration of the block. Raises BadParameter, InvalidRequest and OSError."""
     path = with_home(without_end_slash(address))
     keys = secret_keys(str(key_file)) if key_file else ()
     closed = threading.Event()

@@ -1,7 +1,5 @@
 """``raftkv state``: the fields of a `Machine`, or the rows of one of them."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable
@@ -27,7 +25,7 @@ def show_fields(admin: AdminClient, *, as_json: bool) -> None:
 
 
 def show_rows(admin: AdminClient, field: str, cursor: str, count: int, *, as_json: bool) -> None:
-    """`count`: 0 for all rows."""
+    """Print the rows of one field. `count`: 0 for all rows."""
     rows: list[dict[str, Any]] = []
     following = _read(admin, field, cursor, count or sys.maxsize, rows.append if as_json else _print_row)
     if as_json:

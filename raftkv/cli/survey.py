@@ -1,8 +1,6 @@
 """Asks every member for RAFT.STATUS and INFO, and assesses the cluster. Members that the user has not named are found
 through the others."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple

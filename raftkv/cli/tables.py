@@ -6,8 +6,6 @@ whole lines, so an address can still be copied.
 Texts may come from a server, so terminal codes in them are shown, and not obeyed.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

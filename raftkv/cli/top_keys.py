@@ -1,7 +1,5 @@
 """``raftkv top-keys``: the hot and big keys of the cluster, with their slots and groups."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec

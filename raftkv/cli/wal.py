@@ -4,8 +4,6 @@ A damaged log is a normal result here, not a failure of the command. The command
 then says what is damaged and where.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import typer

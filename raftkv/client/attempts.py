@@ -1,6 +1,8 @@
-"""One command on its way through the client: what each failed attempt means for the next one."""
+"""One command on its way through the client: what each failed attempt means for the next one.
 
-from __future__ import annotations
+If the connection breaks after the client has sent INCR, the write may have been executed, and sending it again could
+count twice. So a write is repeated only if it was certainly not done, or has a number in an exactly-once session.
+"""
 
 import re
 from collections.abc import Container

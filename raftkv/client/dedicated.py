@@ -2,8 +2,6 @@
 for itself. It also needs its own exactly-once session, because a number that stays in use would stall later writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

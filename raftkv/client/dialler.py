@@ -1,7 +1,5 @@
 """Opens all connections of a client: it dials, logs in, and checks who answers (`identity.py`)."""
 
-from __future__ import annotations
-
 import random
 import ssl
 from collections.abc import Sequence
@@ -29,7 +27,7 @@ STATUS: Command = ("RAFT.STATUS",)
 
 @dataclass(frozen=True)
 class ClientOptions:
-    """See `connect`."""
+    """The options of a client. `connect` describes them."""
 
     password: str | None
     user: str
@@ -177,7 +175,10 @@ class ClientDialler:
         return status
 
     def _raise_refusal(self, address: str, replies: list[Any]) -> None:
-        """Only a refusal at a given address is final. At a learned one, it may come from another cluster."""
+        """Raise the first error among `replies`, if any.
+
+        Only a refusal at a given address is final. At a learned one, it may come from another cluster.
+        """
         for reply in replies:
             if isinstance(reply, CommandError) and self.is_given(address):
                 raise CommandError(f"{reply} (said {address})")

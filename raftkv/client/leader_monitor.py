@@ -4,8 +4,6 @@ While a call is overdue, the client asks its member for the leader. If that memb
 also asks at all other addresses. It leaves only for a newer term, so a leader that is merely busy keeps its calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import ExitStack, suppress
 
@@ -90,7 +88,7 @@ class LeaderMonitor:
                     break
             except CommandError:
                 break  # the other members would refuse this client, too
-            except (NotDone, OutcomeUnknown):
+            except NotDone, OutcomeUnknown:
                 pass
             await trio.sleep(OVERDUE_S)
         check.cancel()

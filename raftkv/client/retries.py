@@ -12,8 +12,6 @@
 The caller decides which errors are worth a retry. The loop decides whom to ask next, when to pause, and when to stop.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import deque

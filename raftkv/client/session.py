@@ -1,6 +1,8 @@
-"""A client's exactly-once session: it numbers the writes, and is kept open (docs/guides/exactly-once.md)."""
+"""A client's exactly-once session: it numbers the writes, and is kept open (docs/guides/exactly-once.md).
 
-from __future__ import annotations
+A write that got no reply may have been executed. The client sends it again with the same number (RAFT.ONCE), so the
+members can return the stored reply instead of executing it twice.
+"""
 
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
@@ -40,7 +42,10 @@ class OnceSession:
 
     @classmethod
     async def open(cls, connection: Connection) -> Self:
-        """Raises NotDone if no session can be opened now, and CommandError if the members do not know sessions."""
+        """Open a new session in the cluster.
+
+        Raises NotDone if no session can be opened now, and CommandError if the members do not know sessions.
+        """
         try:
             [reply] = await connection.call_all([("RAFT.SESSION", "OPEN", "TTL", TTL_MS)])
         except OutcomeUnknown as error:

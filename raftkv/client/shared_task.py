@@ -1,7 +1,5 @@
 """Work that many callers need, such as connecting. It has a task of its own, so no caller's timeout cancels it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from copy import copy
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Which slots ``raftkv move`` and ``raftkv spread`` give to which group. Nothing here talks to a member."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
@@ -92,7 +90,7 @@ def plan_prefixes(
 
 
 def read_prefixes(texts: Iterable[str]) -> list[bytes]:
-    """Raises InvalidRequest."""
+    """Return the values of --prefix, sorted and without duplicates. Raises InvalidRequest."""
     prefixes = sorted({text.encode(errors="surrogateescape") for text in texts})
     for prefix in prefixes:
         if fault := prefix_fault(prefix):

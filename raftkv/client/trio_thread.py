@@ -9,8 +9,6 @@ A signal handler can raise between any two lines of the main thread, and so leav
 So a blocking caller waits on a `SimpleQueue`, and reads a future only when the trio thread has finished with it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading
@@ -18,15 +16,12 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from queue import Empty, SimpleQueue
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import trio
 
 from raftkv.errors import NotDone, OutcomeUnknown, Unsupported
 from raftkv.portable import is_select_patched
-
-T = TypeVar("T")
-Result = TypeVar("Result")
 
 LAST_CALLS_S_MAX: Final = 1.0
 """How long pending calls may take to fail with their own errors once the resource is closed."""
@@ -35,7 +30,7 @@ CANCEL_S_MAX: Final = 0.1
 """How long an interrupted caller waits for its call to end."""
 
 
-class ThreadCall(Generic[Result]):
+class ThreadCall[Result]:
     """A call that another thread makes in a `TrioThread`."""
 
     def __init__(self, function: Callable[[], Awaitable[Result]]) -> None:
@@ -56,7 +51,7 @@ class ThreadCall(Generic[Result]):
                 self.future.set_result(result)
 
 
-class TrioThread(threading.Thread, Generic[T]):
+class TrioThread[T](threading.Thread):
     """Keeps `resource` open until `leave` or `cancel`. `closed` makes the error for calls after that."""
 
     value: T
@@ -128,7 +123,7 @@ class TrioThread(threading.Thread, Generic[T]):
         if self.can_run:
             self._cancelled.cancel()
 
-    def prepare(self, function: Callable[[], Awaitable[Result]]) -> ThreadCall[Result]:
+    def prepare[Result](self, function: Callable[[], Awaitable[Result]]) -> ThreadCall[Result]:
         """Return a call for `submit`. Raises NotDone if the thread cannot run."""
         if self.is_inherited:
             raise NotDone("this object was opened before a fork, and belongs to the parent: open a new client here")
@@ -146,7 +141,7 @@ class TrioThread(threading.Thread, Generic[T]):
     def cancel_call(self, call: ThreadCall[Any]) -> None:
         self._soon(call.scope.cancel)
 
-    def call(self, function: Callable[[], Awaitable[Result]]) -> Result:
+    def call[Result](self, function: Callable[[], Awaitable[Result]]) -> Result:
         """Block until a call has ended. The exception of a signal, such as Ctrl-C, cancels it."""
         call = self.prepare(function)
         ended = _queue_of(call.future)
@@ -224,7 +219,7 @@ class TrioThread(threading.Thread, Generic[T]):
                 await left.wait()
 
 
-def _queue_of(future: Future[T]) -> SimpleQueue[Future[T]]:
+def _queue_of[T](future: Future[T]) -> SimpleQueue[Future[T]]:
     """Return a queue that gets the future when it is done."""
     queue: SimpleQueue[Future[T]] = SimpleQueue()
     future.add_done_callback(queue.put)
@@ -249,7 +244,7 @@ def current_trio_thread() -> TrioThread[Any] | None:
 
 
 @contextmanager
-def blocking_on(thread: TrioThread[T]) -> Iterator[T]:
+def blocking_on[T](thread: TrioThread[T]) -> Iterator[T]:
     """Run `thread` for the duration of a `with` block. Raises what its resource raises."""
     thread.open()
     try:

@@ -1,10 +1,8 @@
 """The description of a command: its spec in a command table. This module executes nothing."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -29,7 +27,6 @@ class Kind(enum.IntEnum):
 
 KINDS = tuple(Kind)
 WRITE, READ, DIRTY, LOCAL, ADMIN = KINDS
-"""An alias of the `Kind` member, which avoids the slow enum lookup on the hot path."""
 
 
 Scope = Literal[
@@ -109,6 +106,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Whether raftkv's own replicated state executes this command, and not the machine
     (`replica/system/machine.py`)."""
 
+    is_private: bool = False
+    """Whether only the machine's own effects may cause this write. Clients do not see it."""
+
     wait_ms: Callable[[list[bytes]], int | None] | None = None
     """For a blocking command, parses the timeout in milliseconds from argv. 0 blocks indefinitely, and None does not
     block. Raises `Refused`."""
@@ -156,6 +156,11 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, eq=False):
             is_divided = self.kind is LOCAL and any(spec.kind is not LOCAL for spec in self.subcommands)
             msgspec.structs.force_setattr(self, "is_divided", is_divided)
 
+    @property
+    def may_write(self) -> bool:
+        """Whether this is a write of the machine, or a procedure that submits writes."""
+        return self.kind is Kind.WRITE or "write" in self.flags
+
     def subcommand(self, word: bytes) -> Command | None:
         """Return the spec of the subcommand `word`, or None."""
         return self.by_word.get(word) or self.by_word.get(word.lower())
@@ -197,9 +202,6 @@ def fits(arity: int, length: int) -> bool:
     return length == arity or length >= -arity > 0
 
 
-_Spec = TypeVar("_Spec", bound=Command)
-
-
-def command_table(rows: Iterable[_Spec]) -> dict[bytes, _Spec]:
+def command_table[Spec: Command](rows: Iterable[Spec]) -> dict[bytes, Spec]:
     """Index specs by name, in both lowercase and uppercase so that most lookups need no conversion."""
     return {spelling: spec for spec in rows for spelling in (spec.name.encode(), spec.name.upper().encode())}

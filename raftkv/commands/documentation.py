@@ -25,8 +25,6 @@ A line that is indented by six spaces continues the line above. The syntax says 
 =========================  ===================================================================================
 """
 
-from __future__ import annotations
-
 import pkgutil
 import re
 from collections.abc import Iterator, Mapping

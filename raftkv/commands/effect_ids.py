@@ -1,7 +1,5 @@
 """The IDs of effects, as arguments of RAFT.OUTBOX. `replica/system/outbox.py` makes them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

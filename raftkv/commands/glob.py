@@ -13,8 +13,6 @@ Some oddities of Redis are visible to clients, so they are the same here:
 - Only an empty pattern matches an empty name. (Callers treat a single * as "no pattern".)
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache, partial

@@ -2,18 +2,18 @@
 
 A command's key specs say where its keys are. A key spec has a start (an index, or the argument after a keyword)
 and a rule how to continue (a range with a step, or a number of keys that is itself an argument). Key specs cannot
-describe SORT, SET, BITFIELD and XREAD completely. Redis has extra code for these commands, and so has this file.
+describe SORT, SET, BITFIELD, XREAD and EXEC completely. Redis has extra code for such commands, and so has this file.
 
-A spread database is divided by hash slots (`slots.py`). Clients of Redis Cluster use them to find the member for a key.
+A sharded database is divided by hash slots (`slots.py`). Redis Cluster clients use them to find the member for a key.
 """
-
-from __future__ import annotations
 
 import re
 from binascii import crc_hqx
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import compress, repeat
+from functools import cache
+from itertools import compress, product, repeat
 from operator import mod, not_
+from string import ascii_letters, digits
 from typing import Any, Final
 
 from raftkv.commands.command import Command
@@ -28,6 +28,9 @@ OLD_READ_OPTIONS: Final = {b"block": 1, b"count": 1, b"group": 2, b"noack": 0}
 _READ_OPTIONS: Final = {**OLD_READ_OPTIONS, b"claim": 1, b"maxcount": 1, b"maxsize": 1}
 """Option of XREAD or XREADGROUP -> how many arguments after it belong to it. An option that is missing here hides the
 keys from the rules of users."""
+
+_CONDITION_ARGS: Final = {b"IFEQ": 3, b"IFNE": 3, b"NX": 2, b"XX": 2}
+"""Condition of EXEC -> how many arguments it has, with its name."""
 
 Keys = list[tuple[bytes, list[str]]]
 """(key, flags of its key spec that say what the command does with it)"""
@@ -44,7 +47,9 @@ def keys_of(spec: Command, argv: list[bytes]) -> Keys | None:
     keys: Keys = []
     for key_spec in spec.key_specs:
         if _is_target_of_sort(spec, key_spec):
-            positions: range | None = _target_of_sort(argv)
+            positions: Sequence[int] | None = _target_of_sort(argv)
+        elif spec.name == "exec":
+            positions = keys_of_conditions(argv)
         elif spec.name in ("xread", "xreadgroup"):
             positions = streams_to_read(argv)
         else:
@@ -81,6 +86,15 @@ def streams_to_read(argv: list[bytes], options: Mapping[bytes, int] = _READ_OPTI
     if position >= len(argv) or argv[position].lower() != b"streams" or count < 2 or count % 2:
         return None
     return range(position + 1, position + 1 + count // 2)
+
+
+def keys_of_conditions(argv: list[bytes]) -> list[int] | None:
+    """Return the position of the key in each condition of EXEC. None: the conditions make no sense."""
+    positions, at = [], 1
+    while at < len(argv) and (length := _CONDITION_ARGS.get(argv[at].upper())):
+        positions.append(at + 1)
+        at += length
+    return positions if at == len(argv) else None
 
 
 def split_streams(argv: list[bytes]) -> list[tuple[bytes, list[bytes]]]:
@@ -177,6 +191,20 @@ def hash_slots(keys: Sequence[bytes]) -> Iterator[int]:
     if b"{" in b"".join(keys):
         return map(hash_slot, keys)
     return map(mod, map(crc_hqx, keys, repeat(0)), repeat(SLOTS))
+
+
+def tag_of(slot: int, start: bytes = b"") -> bytes:
+    """Return four letters or digits that have this slot behind `start`, unless `start` has a hash tag. The checksum is
+    linear, so one half tells the other."""
+    halves = _halves()
+    wanted = ((half, slot ^ crc_hqx(start + half + bytes(2), 0) % SLOTS) for half in halves.values())
+    return next(half + halves[rest] for half, rest in wanted if rest in halves)
+
+
+@cache
+def _halves() -> dict[int, bytes]:
+    """Slot -> two letters or digits that have it, for about a quarter of the slots."""
+    return {hash_slot(half): half for half in map(bytes, product((digits + ascii_letters).encode(), repeat=2))}
 
 
 _MANY_KEYS: Final = 8

@@ -6,8 +6,6 @@ Python's `int` accepts much more. So its result is converted back to text and co
 `shortest_text` writes a double.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from decimal import Context, Decimal
 from math import isfinite

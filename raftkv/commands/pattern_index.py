@@ -4,8 +4,6 @@ Applications that subscribe to thousands of patterns give each its own prefix, a
 grouped by the text before their first special character, and a name is compared only with those of its prefixes.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable

@@ -16,8 +16,6 @@ A set or frozenset is never a reply, because its order is not deterministic. The
 else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, Final, Protocol, cast

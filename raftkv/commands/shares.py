@@ -1,7 +1,5 @@
 """A set of keys of one database, given by prefixes and hash slots: what a group owns, or what a move takes."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Callable, Iterable, Mapping
@@ -44,7 +42,7 @@ class Share:
 
     @property
     def prefixes(self) -> list[bytes]:
-        """In ascending order, so the empty one is first."""
+        """The prefixes in ascending order, so the empty one is first."""
         return list(self._masks)
 
     @property

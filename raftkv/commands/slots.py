@@ -1,10 +1,8 @@
 """Which group has which keys of a database.
 
-A database is *whole* in one group, or *spread* over several by the hash slots of Redis Cluster (`keys.hash_slot`).
+A database is *whole* in one group, or *sharded* over several by the hash slots of Redis Cluster (`keys.hash_slot`).
 The same holds for a *prefix* of its keys. The longest prefix of a key decides, and every database has the empty one.
 """
-
-from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
@@ -24,8 +22,8 @@ SlotRanges = Annotated[tuple[tuple[_Slot, _Slot], ...], msgspec.Meta(max_length=
 
 ALL_SLOTS: Final[SlotRanges] = ((0, SLOTS - 1),)
 
-SPREAD: Final = 0
-"""`DatabaseOwner.group` of a spread database. No group has this number."""
+SHARDED: Final = 0
+"""`DatabaseOwner.group` of a sharded database. No group has this number."""
 
 WHOLE_SLOT: Final = SLOTS
 """For scripts and locks, all keys of whole prefixes count as this one slot."""
@@ -72,8 +70,8 @@ def group_in(tables: SlotTables, key: bytes) -> int:
 class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, dict=True):
     """Who has the keys of a database. `version` rises whenever that changes, so the highest one is the newest.
 
-    group: the group that has all, or SPREAD.
-    runs: of the empty prefix of a spread database.
+    group: the group that has all, or SHARDED.
+    runs: of the empty prefix of a sharded database.
     prefixes: the others in ascending order, each with runs that differ from those of the next shorter one.
     """
 
@@ -84,12 +82,12 @@ class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, dict=True):
 
     def __post_init__(self) -> None:
         for runs in (self.runs, *(runs for _, runs in self.prefixes)):
-            if sum(count for count, _ in runs) != (SLOTS if self.group == SPREAD else 0):
+            if sum(count for count, _ in runs) != (SLOTS if self.group == SHARDED else 0):
                 raise ValueError("each slot needs one group")
 
     @classmethod
     def of(cls, shares: Mapping[int, Share], version: int = 0) -> DatabaseOwner:
-        """`shares`: by group. Each key must be in exactly one."""
+        """Return the owner that gives each group its share. `shares`: by group. Each key must be in exactly one."""
         runs: dict[bytes, Runs] = {}
         for prefix in sorted({prefix for share in shares.values() for prefix in share.prefixes}):
             ranges = sorted((*ends, group) for group, share in shares.items() for ends in share.slots_of(prefix))
@@ -97,11 +95,11 @@ class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, dict=True):
         rest = runs.pop(b"")
         if len(rest) == 1 and not runs:
             return cls(rest[0][1], version)
-        return cls(SPREAD, version, rest, tuple(runs.items()))
+        return cls(SHARDED, version, rest, tuple(runs.items()))
 
     @property
-    def is_spread(self) -> bool:
-        return self.group == SPREAD
+    def is_sharded(self) -> bool:
+        return self.group == SHARDED
 
     @cached_property
     def runs_by_prefix(self) -> Mapping[bytes, Runs]:
@@ -122,7 +120,7 @@ class DatabaseOwner(msgspec.Struct, array_like=True, frozen=True, dict=True):
         return group_in(self.tables, key)
 
     def slot_of(self, key: bytes) -> int:
-        """Return the hash slot of a key in a spread database, or WHOLE_SLOT."""
+        """Return the hash slot of a key in a sharded database, or WHOLE_SLOT."""
         return WHOLE_SLOT if self.prefixes and self.is_whole(key) else hash_slot(key)
 
     def is_whole(self, key: bytes) -> bool:

@@ -12,13 +12,11 @@ Only what decides behaviour stands there. The kind, most ACL categories and the 
 The documentation is data (`documentation.py`).
 """
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 from collections.abc import Callable, Iterable, Mapping
 from types import ModuleType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftkv.commands import documentation
 from raftkv.commands.command import Command, Kind
@@ -27,8 +25,6 @@ from raftkv.commands.replies import Error, Reply, Simple
 
 REDIS_VERSION: Final = "7.0.15"
 """The version of Redis whose commands all members have, also during a rolling upgrade. Scripts always see this one."""
-
-_Handler = TypeVar("_Handler", bound=Callable[..., Any])
 
 
 class Spec(Command, frozen=True, kw_only=True, eq=False):
@@ -85,7 +81,9 @@ class Specs:
         self.specs: list[Spec] = []
         self._shared = {"group": group, **shared}
 
-    def __call__(self, name: str, arity: int, flags: str = "", **more: Any) -> Callable[[_Handler], _Handler]:
+    def __call__[Handler: Callable[..., Any]](
+        self, name: str, arity: int, flags: str = "", **more: Any
+    ) -> Callable[[Handler], Handler]:
         """Return the decorator that adds a spec. A subcommand has a name such as "client|kill".
 
         flags: Redis's flags in Redis's order, separated by spaces.
@@ -93,7 +91,7 @@ class Specs:
             `key_spec`; semicolons separate several), and all others are fields of `Spec`.
         """
 
-        def add(handler: _Handler) -> _Handler:
+        def add(handler: Handler) -> Handler:
             self.specs.append(self._spec(name, arity, handler, flags, **self._shared | more))
             return handler
 

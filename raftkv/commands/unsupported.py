@@ -1,7 +1,5 @@
 """The commands of Redis that raftkv refuses."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _OPERATED: Final = "members and their log are operated by RAFT.NODE, RAFT.TRANSFER_LEADER and `raftkv member`"

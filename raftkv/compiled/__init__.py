@@ -9,10 +9,8 @@ the same name, this native version is called instead. It does the usual cases, a
 function. Both must give the same results (`tests/test_compiled.py`).
 
 Members with and without compiled code share a cluster. So costs, versions and the other rules of the replicated state
-stand only in Python. Decision 0031 names the exceptions.
+stand only in Python. docs/decisions/performance.md#native-functions names the exceptions.
 """
-
-from __future__ import annotations
 
 import contextlib
 import importlib
@@ -20,11 +18,9 @@ import os
 import pkgutil
 import sysconfig
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftkv.compiled.naming import module_name
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 NAMES: Final = ("allocations", "functions", "order", "packed", "scripts", "streams", "table", "vectors")
 """The NAME of each file `compiled/NAME.pyx`. A new file must be added here."""
@@ -65,7 +61,7 @@ def module(name: str) -> Any:
     return _modules.get(name)
 
 
-def has_compiled(function: F) -> F:
+def has_compiled[F: Callable[..., Any]](function: F) -> F:
     """Return the native version of `function`, if it is built, and otherwise `function`."""
     name = function.__name__
     home = next((each for each in _modules.values() if hasattr(each, name)), None)

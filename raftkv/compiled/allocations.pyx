@@ -12,6 +12,27 @@ from libc.stdint cimport int64_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free, malloc, realloc
 
 
+cdef extern from "Python.h":
+    ctypedef enum PyMemAllocatorDomain:
+        PYMEM_DOMAIN_RAW
+
+    ctypedef struct PyMemAllocatorEx:
+        void *ctx
+        void *(*malloc)(void *, size_t) noexcept nogil
+        void *(*calloc)(void *, size_t, size_t) noexcept nogil
+        void *(*realloc)(void *, void *, size_t) noexcept nogil
+        void (*free)(void *, void *) noexcept nogil
+
+    ctypedef struct PyObjectArenaAllocator:
+        void *ctx
+        void *(*alloc)(void *, size_t) noexcept nogil
+        void (*free)(void *, void *, size_t) noexcept nogil
+
+    void PyMem_SetAllocator(PyMemAllocatorDomain domain, PyMemAllocatorEx *allocator)
+    void PyObject_GetArenaAllocator(PyObjectArenaAllocator *allocator)
+    void PyObject_SetArenaAllocator(PyObjectArenaAllocator *allocator)
+
+
 cdef extern from *:
     """
     #ifdef __APPLE__
@@ -21,35 +42,9 @@ cdef extern from *:
     #include <malloc.h>
     #endif
 
-    /* Public in all versions of Python, but not in the headers of the limited API. */
-    typedef struct { void *ctx, *malloc, *calloc, *realloc, *free; } BlockAllocator;
-    typedef struct {
-        void *ctx;
-        void *(*alloc)(void *, size_t);
-        void (*free)(void *, void *, size_t);
-    } ArenaAllocator;
-    extern void PyMem_SetAllocator(int, BlockAllocator *);
-    extern void PyObject_GetArenaAllocator(ArenaAllocator *);
-    extern void PyObject_SetArenaAllocator(ArenaAllocator *);
-
     /* Threads allocate raw blocks without the GIL. */
     #define add_atomically(counter, amount) __atomic_add_fetch(counter, amount, __ATOMIC_RELAXED)
     """
-    ctypedef struct BlockAllocator:
-        void *ctx
-        void *malloc
-        void *calloc
-        void *realloc
-        void *free
-
-    ctypedef struct ArenaAllocator:
-        void *ctx
-        void *(*alloc)(void *, size_t) noexcept nogil
-        void (*free)(void *, void *, size_t) noexcept nogil
-
-    void PyMem_SetAllocator(int domain, BlockAllocator *allocator)
-    void PyObject_GetArenaAllocator(ArenaAllocator *allocator)
-    void PyObject_SetArenaAllocator(ArenaAllocator *allocator)
     size_t malloc_usable_size(void *block) nogil
     Py_ssize_t add_atomically(Py_ssize_t *counter, Py_ssize_t amount) nogil
 
@@ -63,7 +58,6 @@ cdef extern from "<pthread.h>" nogil:
 
 
 cdef enum:
-    RAW_DOMAIN = 0
     ARENA_POOLS = 64
     POOLS_READ_MAX = 8192
     SMALL_BYTES_MAX = 512
@@ -118,7 +112,7 @@ cdef struct PoolHeader:
     unsigned int next_offset
     unsigned int last_offset
 
-cdef ArenaAllocator original
+cdef PyObjectArenaAllocator original
 cdef pthread_mutex_t arenas_lock  # a subinterpreter may have a GIL of its own
 cdef void **arenas = NULL
 cdef size_t arena_count = 0
@@ -190,13 +184,13 @@ cdef int64_t small_bytes() noexcept nogil:
 
 def install():
     """Begin to count. Call this once, and only if Python uses its default allocators."""
-    cdef BlockAllocator blocks = BlockAllocator(
-        NULL, <void *>counting_malloc, <void *>counting_calloc, <void *>counting_realloc, <void *>counting_free
+    cdef PyMemAllocatorEx blocks = PyMemAllocatorEx(
+        NULL, counting_malloc, counting_calloc, counting_realloc, counting_free
     )
-    PyMem_SetAllocator(RAW_DOMAIN, &blocks)
+    PyMem_SetAllocator(PYMEM_DOMAIN_RAW, &blocks)
     pthread_mutex_init(&arenas_lock, NULL)
     PyObject_GetArenaAllocator(&original)
-    cdef ArenaAllocator listing = ArenaAllocator(original.ctx, listing_alloc, listing_free)
+    cdef PyObjectArenaAllocator listing = PyObjectArenaAllocator(original.ctx, listing_alloc, listing_free)
     PyObject_SetArenaAllocator(&listing)
 
 

@@ -5,19 +5,19 @@ Each native version has the name and the arguments of its Python function, whose
 version calls the Python function (`python[name]`) as soon as it meets anything unusual.
 
 Bytes from unauthenticated clients come in here. So the code looks at a byte only after it has compared the position
-with the end.
+with the end. Macros such as `PyBytes_GET_SIZE` do not check the type, so they need a check before them.
 
 The functions are in the included files, which share one namespace and the imports below. They form one module, so that
 they call each other as C functions, and Cython's runtime is compiled only once.
 """
 
-cimport cython
-from cpython.bytes cimport PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize, PyBytes_Size
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_AsString, PyBytes_AsStringAndSize, PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_GET_SIZE, PyBytes_Size
 from cpython.dict cimport PyDict_Next
 from cpython.float cimport PyFloat_AsDouble
 from cpython.list cimport PyList_GetSlice
-from cpython.long cimport PyLong_AsUnsignedLongLongMask
-from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
+from cpython.long cimport PyLong_AsLongAndOverflow, PyLong_AsUnsignedLongLongMask
+from cpython.object cimport PyObject
 from cpython.pyport cimport PY_SSIZE_T_MAX
 from libc.math cimport INFINITY, asin, cos, fabs, sin, sqrt
 from libc.stdint cimport INT64_MAX, int64_t, uint64_t

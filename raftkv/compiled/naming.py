@@ -1,7 +1,5 @@
 """Names a built module after its source. `hatch_build.py` runs this file, too, so it imports nothing of raftkv."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Callable

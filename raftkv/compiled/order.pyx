@@ -8,7 +8,7 @@ An order has a row for each of its blocks. The rows also form a Fenwick tree of 
 place to its block and back. When a block comes or goes, the tree is out of date until somebody needs it.
 """
 
-from cpython.bytes cimport PyBytes_AsStringAndSize
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject
 from cpython.ref cimport Py_XDECREF, Py_XINCREF
@@ -273,11 +273,9 @@ cdef void note_change(Order order, Py_ssize_t row, Py_ssize_t change) noexcept:
 
 cdef int compare_names(PyObject *one, PyObject *other) noexcept:
     """Return a number below 0, 0 or above 0, as `memcmp` does."""
-    cdef char *first
-    cdef char *second
-    cdef Py_ssize_t first_size, second_size
-    PyBytes_AsStringAndSize(<object>one, &first, &first_size)
-    PyBytes_AsStringAndSize(<object>other, &second, &second_size)
+    cdef char *first = PyBytes_AS_STRING(<object>one)
+    cdef char *second = PyBytes_AS_STRING(<object>other)
+    cdef Py_ssize_t first_size = PyBytes_GET_SIZE(<object>one), second_size = PyBytes_GET_SIZE(<object>other)
     return memcmp(first, second, min(first_size, second_size)) or (first_size > second_size) - (first_size < second_size)
 
 

@@ -5,16 +5,24 @@ They must take the same steps and count the same memory as the Python functions,
 that reaches a limit would end at different places on different members (`tests/test_compiled_scripts.py`).
 """
 
-from cpython.bytes cimport PyBytes_AsString, PyBytes_FromStringAndSize, PyBytes_Size
-from cpython.float cimport PyFloat_AsDouble
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE, PyBytes_Size
+from cpython.float cimport PyFloat_AS_DOUBLE
 from cpython.long cimport PyLong_AsDouble
-from cpython.object cimport PyObject, PyObject_CallFunctionObjArgs
-from cpython.ref cimport Py_XDECREF
+from cpython.object cimport PyObject, PyObject_TypeCheck, PyTypeObject
+from cpython.ref cimport Py_INCREF, Py_XDECREF
 from libc.math cimport fabs
 from libc.stdint cimport int64_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
+from types import MemberDescriptorType
+
 cdef extern from "Python.h":
+    ctypedef struct PyMemberDef:
+        Py_ssize_t offset
+
+    ctypedef struct PyMemberDescrObject:
+        PyMemberDef *d_member
+
     PyObject *PyIter_Next(object) except? NULL
 
 python = {}
@@ -31,7 +39,7 @@ cdef Py_ssize_t COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX, COMPACT_
 
 cdef int _import_lua() except -1:
     global Table, BYTES_PER_STEP, FEW_STEPS, FEW_ITEMS, TEXT_BYTES, TABLE_BYTES, FIELD_BYTES
-    global ELEMENT_STEPS, SHORT_TEXT_BYTES
+    global ELEMENT_STEPS, SHORT_TEXT_BYTES, BYTES_LEFT, STEPS
     if Table is None:
         from raftkv.lua import operations, values
 
@@ -39,12 +47,14 @@ cdef int _import_lua() except -1:
         TABLE_BYTES, FIELD_BYTES = values.TABLE_BYTES, values.FIELD_BYTES
         FEW_ITEMS, TEXT_BYTES = operations._FEW, values.TEXT_BYTES
         ELEMENT_STEPS, SHORT_TEXT_BYTES = values.ELEMENT_STEPS, values.SHORT_TEXT_BYTES
+        BYTES_LEFT, STEPS = _slot(values.Runtime.bytes_left), _slot(values.Runtime.steps)
         Table = values.Table
     return 0
 
 
 cdef int _import_scripting() except -1:
     global OK, Error, COMMAND_STEPS, FREE_WORDS, LONG_BYTES, REPLY_DEPTH_MAX, COMPACT_LENGTH
+    global ALLOWED, DATABASE, EARNINGS, HAS_WRITTEN, LAST_COMMAND, REACH
     if OK is None:
         from raftkv.redis.scripting import conversions, library
 
@@ -52,13 +62,52 @@ cdef int _import_scripting() except -1:
         COMMAND_STEPS, FREE_WORDS = len(library._COMMAND_STEPS), library.FREE_WORDS
         LONG_BYTES, REPLY_DEPTH_MAX = conversions.LONG_BYTES, conversions.REPLY_DEPTH_MAX
         COMPACT_LENGTH = int(conversions.COMPACT_LENGTH)
+        Caller = library.Caller
+        ALLOWED, DATABASE, EARNINGS = _slot(Caller.allowed), _slot(Caller.database), _slot(Caller.earnings)
+        HAS_WRITTEN, LAST_COMMAND, REACH = _slot(Caller.has_written), _slot(Caller.last_command), _slot(Caller.reach)
         OK, Error = library.OK, library.Error
     return 0
 
 
-cdef inline object _call(function, first, second):
-    """In the limited API, an ordinary call would put the arguments into a tuple."""
-    return PyObject_CallFunctionObjArgs(function, <PyObject *>first, <PyObject *>second, NULL)
+# ---- slots of `Caller` and `Runtime`. Each call of a script uses several, and a lookup by name takes longer than the rest
+
+cdef struct Slot:
+    PyObject *descriptor
+    PyTypeObject *owner
+    Py_ssize_t offset
+
+cdef Slot ALLOWED, DATABASE, EARNINGS, HAS_WRITTEN, LAST_COMMAND, REACH, BYTES_LEFT, STEPS
+
+
+cdef Slot _slot(descriptor) except *:
+    """Return the place of an attribute in `__slots__`."""
+    if type(descriptor) is not MemberDescriptorType:
+        raise TypeError(f"{descriptor!r} is not a slot")
+    cdef PyMemberDescrObject *member = <PyMemberDescrObject *>descriptor
+    Py_INCREF(descriptor)  # it keeps its class alive
+    return Slot(<PyObject *>descriptor, <PyTypeObject *>descriptor.__objclass__, member.d_member.offset)
+
+
+cdef inline PyObject **_field(instance, Slot slot) except NULL:
+    if not PyObject_TypeCheck(instance, slot.owner):
+        raise TypeError(f"{<object>slot.descriptor!r} does not apply to {type(instance)}")
+    return <PyObject **>(<char *><PyObject *>instance + slot.offset)
+
+
+cdef inline object _get(instance, Slot slot):
+    cdef PyObject *value = _field(instance, slot)[0]
+    if value == NULL:
+        raise AttributeError(f"{<object>slot.descriptor!r} has no value")
+    return <object>value
+
+
+cdef inline int _set(instance, Slot slot, value) except -1:
+    cdef PyObject **field = _field(instance, slot)
+    cdef PyObject *old = field[0]
+    Py_INCREF(value)
+    field[0] = <PyObject *>value
+    Py_XDECREF(old)
+    return 0
 
 
 # ---- steps, memory and arrays (lua/values.py)
@@ -75,17 +124,16 @@ cdef bint _take(steps, Py_ssize_t count) except -1:
 
 
 cdef int _spend(runtime, Py_ssize_t count) except -1:
-    if count >= FEW_STEPS or (count > 0 and not _take(runtime.steps, count)):
+    if count >= FEW_STEPS or (count > 0 and not _take(_get(runtime, STEPS), count)):
         runtime.spend(count)
     return 0
 
 
 cdef int _allocate(runtime, int64_t size) except -1:
-    left = runtime.bytes_left - size
+    left = _get(runtime, BYTES_LEFT) - size
     if left < 0:
         runtime.allocate(size)
-    runtime.bytes_left = left
-    return 0
+    return _set(runtime, BYTES_LEFT, left)
 
 
 cdef bint _note_unreported(runtime, int64_t steps) except -1:
@@ -103,7 +151,7 @@ cpdef array(values):
     for value in values:
         place += 1
         fields[place] = value
-    return _call(Table, fields, len(fields))
+    return Table(fields, len(fields))
 
 
 # ---- redis.call (redis/scripting/library.py)
@@ -135,9 +183,9 @@ cdef list _as_args(runtime, list values):
     for value in values:
         if type(value) is bytes:
             argv.append(value)
-        elif has_short_numbers and type(value) is float and _is_whole(PyFloat_AsDouble(value)):
+        elif has_short_numbers and type(value) is float and _is_whole(PyFloat_AS_DOUBLE(value)):
             _spend(runtime, 1)
-            argv.append(_whole_text(PyFloat_AsDouble(value)))
+            argv.append(_whole_text(PyFloat_AS_DOUBLE(value)))
         else:
             argv.append(python["execute"].__globals__["_as_arg"](runtime, value))
     return argv
@@ -149,7 +197,7 @@ cdef int64_t _total_bytes(list values) except -2:
     for value in values:
         if type(value) is not bytes:
             return -1
-        size += PyBytes_Size(value)
+        size += PyBytes_GET_SIZE(value)
     return size
 
 
@@ -166,7 +214,7 @@ cpdef bint is_surely_within(reach, dict steps, list argv) except -1:
                 return False
         else:
             least = PyBytes_Size(start)
-            if PyBytes_Size(key) < least or memcmp(PyBytes_AsString(key), PyBytes_AsString(start), least):
+            if PyBytes_Size(key) < least or memcmp(PyBytes_AS_STRING(key), PyBytes_AS_STRING(start), least):
                 return False
         at += step or arguments
     return True
@@ -185,7 +233,7 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
     if size >= BYTES_PER_STEP:
         runtime = caller.runtime
         _spend(runtime, size // <int64_t>runtime.rules.copied_bytes)
-    found, reach = (<dict>caller.allowed).get(argv[0]), caller.reach
+    found, reach = (<dict>_get(caller, ALLOWED)).get(argv[0]), _get(caller, REACH)
     if found is None or (reach is not None and not is_surely_within(reach, caller.keys.key_steps, argv)):
         found = caller.permitted(argv)
     handler, arity, writes, least, for_word = <tuple>found
@@ -193,20 +241,20 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
         caller.permitted(argv)  # it raises the error
     if for_word:
         _take(steps, least + for_word * max(0, length - FREE_WORDS))
-    earnings = caller.earnings
+    earnings = _get(caller, EARNINGS)
     if earnings is None:
-        caller.last_command = argv
+        _set(caller, LAST_COMMAND, argv)
     elif not earnings.before_command(caller.database, argv):
         earnings = None
     try:
-        reply = _call(handler, caller.database, argv)
+        reply = handler(_get(caller, DATABASE), argv)
     except Exception as error:
         reply = caller.reply_to_failed(argv, error)
     if writes and type(reply) is not Error:
-        caller.has_written = True
+        _set(caller, HAS_WRITTEN, True)
     if earnings is not None:
         earnings.after_command(reply)
-    if (type(reply) is bytes and PyBytes_Size(reply) < BYTES_PER_STEP) or (reply is OK and not is_seen):
+    if (type(reply) is bytes and PyBytes_GET_SIZE(reply) < BYTES_PER_STEP) or (reply is OK and not is_seen):
         return reply
     if type(reply) is int:
         return PyLong_AsDouble(reply)
@@ -218,8 +266,8 @@ def execute(caller, list argv not None, steps, bint is_seen, /):
 # ---- conversions (redis/scripting/conversions.py)
 
 cdef object _lua_value(reply, bint resp3, runtime):
-    if type(reply) is bytes and PyBytes_Size(reply) < LONG_BYTES:
-        if PyBytes_Size(reply) < BYTES_PER_STEP or _note_unreported(runtime, PyBytes_Size(reply)):
+    if type(reply) is bytes and PyBytes_GET_SIZE(reply) < LONG_BYTES:
+        if PyBytes_GET_SIZE(reply) < BYTES_PER_STEP or _note_unreported(runtime, PyBytes_GET_SIZE(reply)):
             return reply
     if type(reply) is int:
         return float(reply)
@@ -246,19 +294,19 @@ cpdef _list(items, Py_ssize_t count, bint resp3, runtime):
     for item in items:
         place += 1
         fields[place] = _lua_value(item, resp3, runtime)
-    return _call(Table, fields, len(fields))
+    return Table(fields, len(fields))
 
 
 cpdef reply_of(value, bint resp3, runtime, Py_ssize_t depth=0):
     _import_scripting()
     if type(value) is bytes:
-        if PyBytes_Size(value) >= BYTES_PER_STEP:
-            runtime.spend_bytes(PyBytes_Size(value))
+        if PyBytes_GET_SIZE(value) >= BYTES_PER_STEP:
+            runtime.spend_bytes(PyBytes_GET_SIZE(value))
         return value
     if value is None:
         return None
-    if type(value) is float and _is_whole(PyFloat_AsDouble(value)):
-        return <int64_t>PyFloat_AsDouble(value)
+    if type(value) is float and _is_whole(PyFloat_AS_DOUBLE(value)):
+        return <int64_t>PyFloat_AS_DOUBLE(value)
     fields = value.hash if type(value) is Table else None
     if type(fields) is not dict or len(fields) > value.length or depth >= REPLY_DEPTH_MAX:
         return python["reply_of"](value, resp3, runtime, depth)
@@ -284,10 +332,10 @@ def concatenate(*arguments):
         value = arguments[2 + at]
         if type(value) is float and count < 8 and 0 < <double>value < DIGITS_END and _is_whole(value):
             value, has_numbers = _whole_text(value), True
-        if type(value) is not bytes or PyBytes_Size(value) > <Py_ssize_t>sizeof(joined) - size:
+        if type(value) is not bytes or PyBytes_GET_SIZE(value) > <Py_ssize_t>sizeof(joined) - size:
             return python["concatenate"](*arguments)
-        memcpy(joined + size, PyBytes_AsString(value), PyBytes_Size(value))
-        size += PyBytes_Size(value)
+        memcpy(joined + size, PyBytes_AS_STRING(value), PyBytes_GET_SIZE(value))
+        size += PyBytes_GET_SIZE(value)
     runtime = arguments[0]
     if has_numbers and runtime.rules.counts_all:
         _spend(runtime, 1)
@@ -324,9 +372,9 @@ ctypedef union Bits:
 def _unpack(runtime, text, limit, offset, /):
     """Only for one short value. The readers raise ValueError for anything unusual, before a step is taken."""
     cdef Cursor cursor
-    if type(text) is bytes and PyBytes_Size(text) <= PACKED_BYTES_MAX and not limit and not offset:
+    if type(text) is bytes and PyBytes_GET_SIZE(text) <= PACKED_BYTES_MAX and not limit and not offset:
         _import_lua()
-        cursor = Cursor(<const unsigned char *>PyBytes_AsString(text), 0, PyBytes_Size(text), 0)
+        cursor = Cursor(<const unsigned char *>PyBytes_AS_STRING(text), 0, PyBytes_GET_SIZE(text), 0)
         try:
             value = _read_value(&cursor, 0)
         except ValueError:

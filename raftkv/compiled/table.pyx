@@ -25,6 +25,8 @@ from cpython.ref cimport Py_XDECREF, Py_XINCREF
 from libc.stdint cimport uint32_t, uint64_t, uintptr_t
 from libc.string cimport memcmp, memcpy, memmove, memset
 
+from types import GenericAlias
+
 cdef extern from *:
     """
     #ifdef __GNUC__
@@ -282,6 +284,10 @@ cdef class HashTable:
     cdef dict crowded  # key -> position
     cdef PyObject *view  # the newest FrozenView, without a reference
     cdef Remains remains  # made in advance, because the end must not fail
+
+    @classmethod
+    def __class_getitem__(cls, values):
+        return GenericAlias(cls, values)
 
     def __cinit__(self):
         self.remains, self.crowded = Remains(), {}

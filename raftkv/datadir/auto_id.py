@@ -14,8 +14,6 @@
 `runtime/joining/auto_joining.py` asks the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 from typing import Final

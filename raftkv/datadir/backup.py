@@ -9,8 +9,6 @@ are there, the file QUARANTINE forbids a start. Otherwise a member would begin a
 interrupted.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
@@ -131,7 +129,7 @@ def restore_state(
 
 
 def check_empty(files: Files, data_dir: str) -> None:
-    """Raises InvalidRequest unless a member can be restored into `data_dir`."""
+    """Raise InvalidRequest unless a member can be restored into `data_dir`."""
     try:
         found = content(files, data_dir)
     except NotADirectoryError as error:

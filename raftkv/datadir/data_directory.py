@@ -9,8 +9,6 @@ the member again.
                value of `cluster.join`. If the member ends too early, its next start uses this value.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.datadir import hold
@@ -33,7 +31,7 @@ def has_data(files: Files, data_dir: str) -> bool:
 
 
 def check_has_log(files: Files, data_dir: str) -> None:
-    """Raises StorageCorrupt when the directory has snapshots, but no log. Without its log, the member does not know for
+    """Raise StorageCorrupt when the directory has snapshots, but no log. Without its log, the member does not know for
     whom it has voted, and which entries it has promised to keep."""
     paths = snapshot_paths(files, data_dir)
     if paths and load_identity(files, data_dir) is None:
@@ -58,7 +56,7 @@ def mark_removed(files: Files, data_dir: str, removal: Removal) -> None:
 
 
 def check_not_removed(files: Files, data_dir: str) -> None:
-    """Raises Removed when the directory has the file REMOVED, even if that file is damaged."""
+    """Raise Removed when the directory has the file REMOVED, even if that file is damaged."""
     try:
         removal = files.read_json(data_dir, REMOVED, Removal)
     except ValueError:
@@ -70,8 +68,10 @@ def check_not_removed(files: Files, data_dir: str) -> None:
 def begin_joining(files: Files, settings: Settings) -> None:
     """Write the file JOINING. It is durable on return. Raises OSError. A learner gets no such file, because its next
     start would ask for a vote."""
-    if not settings.cluster.learner:
-        files.make_directory(settings.node.data_dir)
+    files.make_directory(settings.node.data_dir)
+    if settings.cluster.learner:
+        end_joining(files, settings.node.data_dir)
+    else:
         files.replace_whole(settings.node.data_dir, JOINING, settings.cluster.join.encode())
 
 
@@ -89,25 +89,12 @@ def end_joining(files: Files, data_dir: str) -> None:
 
 
 def set_aside(files: Files, data_dir: str, now_ms: int) -> str | None:
-    """Rename a data directory, because the operator wants to rebuild the member (`cluster.rebuild`). Returns the new
-    name, or None when there is no data.
+    """Move the data into a new directory within `data_dir`, because the operator wants to rebuild the member
+    (`cluster.rebuild`). Returns its path, or None when there is no data. Raises OSError.
 
-    A disk of its own cannot be renamed, and neither can a directory whose parent belongs to another user, as under
-    systemd. Then the files move into a new directory within the old one. So they do if `data_dir` is a link, because
-    the new data must be on the same disk. Raises OSError."""
-    names = content(files, data_dir)
-    if not names:
-        return None
-    kept = f"{data_dir.rstrip('/')}.{SET_ASIDE}{now_ms}"
-    try:
-        files.rename(f"{data_dir.rstrip('/')}/", kept)  # the system refuses to rename a link with a slash
-    except OSError:
-        kept = f"{data_dir}/{SET_ASIDE}{now_ms}"
-        files.make_directory(kept)
-        for name in sorted(names, key=lambda name: name == QUARANTINE):  # until the end, no member may start here
-            files.rename(f"{data_dir}/{name}", f"{kept}/{name}")
-        files.fsync_directory(data_dir)
-    return kept
+    JOINING stays, so that the rebuild resumes if the process ends now."""
+    names = [name for name in content(files, data_dir) if name != JOINING]
+    return _move(files, data_dir, names, f"{data_dir}/{SET_ASIDE}{now_ms}") if names else None
 
 
 def set_aside_once(files: Files, data_dir: str) -> str:
@@ -115,9 +102,14 @@ def set_aside_once(files: Files, data_dir: str) -> str:
     The lock stays where it is. Raises OSError."""
     kept = f"{data_dir}/{SET_ASIDE}last"
     files.remove_directory(kept)
+    return _move(files, data_dir, content(files, data_dir), kept)
+
+
+def _move(files: Files, data_dir: str, names: list[str], kept: str) -> str:
     files.make_directory(kept)
-    # After a crash in between, the directory is damaged, and still knows its cluster.
-    for name in sorted(content(files, data_dir), key=lambda name: (name != IDENTITY, name == FILE)):
+    # After a crash in between, a part of the data must not count as the whole. So IDENTITY goes first, which voids the
+    # token (`token.py`). The directory keeps its cluster and its quarantine until the end.
+    for name in sorted(names, key=lambda name: (name != IDENTITY, name == QUARANTINE, name == FILE)):
         files.rename(f"{data_dir}/{name}", f"{kept}/{name}")
     files.fsync_directory(kept)
     files.fsync_directory(data_dir)
@@ -137,6 +129,6 @@ def mark_state_wrong(files: Files, data_dir: str, reason: str) -> None:
 
 
 def check_state_not_wrong(files: Files, data_dir: str) -> None:
-    """Raises StateDiffers when the directory has the file QUARANTINE."""
+    """Raise StateDiffers when the directory has the file QUARANTINE."""
     if QUARANTINE in files.list(data_dir):
         raise StateDiffers(files.read_whole(f"{data_dir}/{QUARANTINE}").decode(errors="replace").strip())

@@ -3,8 +3,6 @@
 `runtime/given_settings.py` compares it with what they say at present. The file has only hashes of passwords and rules.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -15,7 +13,7 @@ FILE: Final = "GIVEN"
 
 
 class GivenRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The content of GIVEN. None means that there is no record, so the value counts as unchanged.
+    """The content of GIVEN. None means that the member has no record of a value.
 
     settings: name -> text of the cluster-wide settings that differ from their defaults, without the password.
     passwords: hashes of the password, or "" for none.
@@ -35,7 +33,10 @@ class GivenRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def load(files: Files, data_dir: str) -> GivenRecord:
-    """Raises OSError, and ValueError if the file is damaged."""
+    """Read the file, or return an empty record if it is missing.
+
+    Raises OSError, and ValueError if the file is damaged.
+    """
     return files.read_json(data_dir, FILE, GivenRecord) or GivenRecord()
 
 

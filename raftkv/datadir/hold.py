@@ -4,8 +4,6 @@ The command locks the file HOLD. A member that knows no leader looks for this lo
 until the lock ends, and starts again from what it finds. A member that knows a leader never lets go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final

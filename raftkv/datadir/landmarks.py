@@ -1,7 +1,5 @@
 """The file LANDMARKS: the committed entries around the start of recent terms (`runtime/peers/log_comparison.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,10 +12,10 @@ FILE: Final = "LANDMARKS"
 
 
 def load(files: Files, data_dir: str) -> list[EntryChecksum]:
-    """Raises OSError, and ValueError for damage."""
+    """Read the landmarks, if the file exists. Raises OSError, and ValueError for damage."""
     return files.read_json(data_dir, FILE, list[EntryChecksum]) or []
 
 
 def store(files: Files, data_dir: str, landmarks: Sequence[EntryChecksum]) -> None:
-    """Raises OSError."""
+    """Replace the file. Raises OSError."""
     files.replace_whole(data_dir, FILE, msgspec.json.encode(landmarks) + b"\n")

@@ -10,24 +10,26 @@ another id. A member that begins a cluster alone has nobody to agree with, so it
 (`server/planning.py`).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.errors import StorageCorrupt
 from raftkv.raft.membership import Membership
-from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
 FILE = "CLUSTER"
 
 
 class ClusterOrigin(msgspec.Struct, frozen=True):
-    """`members`: id -> peer address. `name`: the setting cluster.name from which the id was made; empty when it is not
-    known."""
+    """The id and the first members of a cluster.
+
+    `members`: id -> peer address. `name`: the setting cluster.name from which the id was made; empty when it is not
+    known.
+    """
 
     cluster_id: str
     members: dict[int, str]

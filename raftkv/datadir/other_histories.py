@@ -4,8 +4,6 @@ The entries that show a difference are compacted sooner or later. Without this f
 majority replace what may be the only copy of acknowledged writes.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -25,7 +23,7 @@ def exists(files: Files, data_dir: str) -> bool:
 
 
 def store(files: Files, data_dir: str, instances: dict[int, int]) -> None:
-    """Raises OSError."""
+    """Replace the file, or delete it if `instances` is empty. Raises OSError."""
     if instances:
         files.replace_whole(data_dir, FILE, msgspec.json.encode(instances) + b"\n")
     elif exists(files, data_dir):

@@ -8,16 +8,15 @@ users of the machine still cannot join.
 During a rotation, a member also accepts proofs of the secret in `peer.accepted_secret_file`.
 """
 
-from __future__ import annotations
-
 import errno
 import hmac
 import os
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from raftkv.addresses import host_of, is_on_this_machine, split_address
 from raftkv.errors import ConfigError
-from raftkv.settings import Settings, host_of, is_on_this_machine, split_address
+from raftkv.settings import Settings
 from raftkv.storage import text_files
 from raftkv.storage.files import Files
 from raftkv.wording import counted

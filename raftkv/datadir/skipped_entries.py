@@ -13,8 +13,6 @@ and have no link until the lists agree:
     the operator has to run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec
@@ -30,8 +28,11 @@ TAKEN_OVER_MAX = 1000
 
 
 class SkippedEntry(msgspec.Struct, frozen=True):
-    """`commands`: the entry's commands as text (`machine/summary.py`). `reason`: who decided to skip it, when and
-    why."""
+    """The record of one skipped entry.
+
+    `commands`: the entry's commands as text (`machine/summary.py`). `reason`: who decided to skip it, when and
+    why.
+    """
 
     index: int
     term: int

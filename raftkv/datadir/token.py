@@ -1,7 +1,5 @@
 """The file TOKEN: a random number that tells this data directory from others of its member (`raft/directories.py`)."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

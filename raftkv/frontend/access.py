@@ -4,11 +4,10 @@ A command can be unknown or wrong in itself, forbidden in the client's present s
 of this is decided before the command reaches the machine or a handler.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.acl.rights import Denial, Rights
+from raftkv.addresses import is_on_this_machine, split_address
 from raftkv.commands.command import DIRTY, LOCAL, WRITE, Command
 from raftkv.commands.failures import ADDRESS_UNKNOWN, MOVED, USERS_NOT_REPLICATED
 from raftkv.commands.glob import has_wildcard
@@ -25,7 +24,7 @@ from raftkv.frontend.script_debugging import DEBUGGED, NO_DEBUGGER
 from raftkv.frontend.shards import DATABASE
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
-from raftkv.settings import Settings, is_on_this_machine, split_address
+from raftkv.settings import Settings
 from raftkv.wire.resp_parse import TooLarge
 from raftkv.wire.resp_values import error_in
 
@@ -60,7 +59,7 @@ def refusal(client: ClientState, spec: Command | None, argv: list[bytes]) -> Err
         return error
     if not client.authenticated and not spec.before_login:
         return NOAUTH
-    if spec.is_system and (error := _unknown_inside_once(client, argv)):
+    if spec.is_system and (error := unknown_inside_once(client.frontend, argv)):
         return error
     if client.account.rights is not None and (error := _denial(client, client.account.rights, spec, argv)):
         return error
@@ -93,12 +92,12 @@ def _wrong_arguments(spec: Command, argv: list[bytes]) -> Error | None:
     return None
 
 
-def _unknown_inside_once(client: ClientState, argv: list[bytes]) -> Error | None:
+def unknown_inside_once(frontend: Frontend, argv: list[bytes]) -> Error | None:
     """RAFT.ONCE may not contain itself: a thousand levels would be too deep for the permission checks."""
     if not is_once(argv):
         return None
     numbered = inside_once(argv)
-    inner = client.frontend.commands.lookup(numbered[0])
+    inner = frontend.commands.lookup(numbered[0])
     return unknown_command(numbered) if inner is None or inner.is_system else None
 
 
@@ -124,7 +123,7 @@ def _denial(client: ClientState, rights: Rights, spec: Command, argv: list[bytes
     """Why the user of `client` may not send `argv`. The commands of a transaction are looked at once more at EXEC, if
     the rules have changed since they were queued."""
     transaction = client.transaction
-    db = client.db if transaction is None else transaction.db
+    db = client.db if transaction is None or spec.name == "exec" else transaction.db
     denial = None if rights.allows(argv, db) else rights.denial(argv, db)
     if denial is not None:
         note_refusal(client, denial)
@@ -187,7 +186,7 @@ def is_quick(spec: Command, argv: list[bytes]) -> bool:
 
 
 def too_large(bytes_max: int) -> Error:
-    """`bytes_max`: the largest command that members send to each other."""
+    """Return the error for an oversized command. `bytes_max`: the largest command that members send to each other."""
     return Error(
         f"ERR the command is too large: members carry at most {bytes_max} bytes to each other (peer.frame_bytes_max)."
         " It was not carried out"
@@ -200,7 +199,7 @@ def too_large(bytes_max: int) -> Error:
 def moved(frontend: Frontend, argv: list[bytes], leader_id: int) -> Error:
     """Tell the client to send `argv` to the leader of this group, as a node of Redis Cluster does. EXEC has the keys of
     its transaction. A command without a key counts as slot 0."""
-    for part in frontend.replica.machine_view.commands_in(argv):
+    for part in frontend.replica.machine_info.commands_in(argv):
         spec = frontend.commands.lookup(part[0])
         if spec is not None and (key := _first_key(spec, part)) is not None:
             return _moved(frontend, hash_slot(key), leader_id)
@@ -231,13 +230,13 @@ def _first_key(spec: Command, argv: list[bytes]) -> bytes | None:
 
 
 def redirects_to_groups(frontend: Frontend) -> bool:
-    """Whether some keys get -MOVED because another group has them. Hot."""
+    """Whether some keys get -MOVED because another group has them."""
     groups = frontend.replica.groups
     return groups.routing is not None and is_cluster(frontend) and groups.owner_of(DATABASE).group != groups.number
 
 
 def may_be_for_other_group(frontend: Frontend, commands: list[list[bytes]]) -> bool:
-    """Whether commands for the machine in database 0 have to be looked at one by one. Hot."""
+    """Whether commands for the machine in database 0 have to be looked at one by one."""
     groups = frontend.replica.groups
     return (
         groups.routing is not None
@@ -247,7 +246,7 @@ def may_be_for_other_group(frontend: Frontend, commands: list[list[bytes]]) -> b
 
 
 def may_be_redirected(client: ClientState, commands: list[list[bytes]]) -> bool:
-    """Whether a member that redirects has to look at the commands of a transaction one by one. Hot."""
+    """Whether a member that redirects has to look at the commands of a transaction one by one."""
     frontend = client.frontend
     if not frontend.replica.leads:
         return True

@@ -8,8 +8,6 @@ A task that is cancelled while it waits leaves its call behind. A write may then
 blocking pop is put back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
@@ -32,7 +30,7 @@ from raftkv.errors import (
     ServerStopped,
     command_error,
 )
-from raftkv.frontend.access import too_large
+from raftkv.frontend.access import too_large, unknown_inside_once
 from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.parts.blocking.clients import WaitingClient
@@ -281,12 +279,14 @@ class Calls:
             raise CommandError(f"ERR '{spec.name}' is a connection's own command: it has no meaning here")
         if not spec.takes(len(argv)):
             raise CommandError(wrong_arity(spec.name).text)
+        if spec.is_system and (error := unknown_inside_once(self._frontend, argv)):
+            raise CommandError(error.text)
         if command_bytes(argv) > self._frontend.commands.bytes_max:
             raise CommandError(too_large(self._frontend.commands.bytes_max).text)
         return spec.kind
 
     def check(self, argv: list[bytes], *allowed: Kind) -> None:
-        """Raises CommandError if the command is not of a kind for the method that was called."""
+        """Check that the command is of a kind for the method that was called. Raises CommandError."""
         kind = self.kind_of(argv)
         if kind not in allowed:
             name = argv[0].decode(errors="replace")

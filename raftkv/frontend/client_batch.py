@@ -1,10 +1,8 @@
-"""The commands of many clients in one request (`fast_path.py`), and the way of their replies to the sockets."""
-
-from __future__ import annotations
+"""The commands of many clients in one request (`fast_path.py`), and how their replies reach the sockets."""
 
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -17,25 +15,22 @@ from raftkv.net.event_loop import End, EventLoop, Message, joined, send_each
 from raftkv.replica.request import Responder
 from raftkv.wire.resp_encode import NULLS, encode_separately, encode_shares
 
-T = TypeVar("T")
-
 BATCH_BYTES_MAX: Final = 128 * 1024
-"""A larger batch is submitted, and the next one begins. A batch must fit into one message between members."""
+"""The size above which a batch is submitted, and the next one begins. A batch must fit into one peer message."""
 
 
 class FastPathClient(ClientState, Responder):
-    """A client that can also take the usual way, as the `Responder` of its own request."""
+    """A client that can also take the slow path, as the `Responder` of its own request."""
 
     __slots__ = ()
 
     @abstractmethod
     def on_request(self, data: bytes | None) -> None:
-        """Take the usual way with `data`, which contains something else than short commands for the machine. None: the
-        data could not be received."""
+        """Take the slow path with received `data` that the fast path cannot execute. None: receiving has failed."""
 
     @abstractmethod
     def on_commands(self, commands: list[list[bytes]]) -> None:
-        """Take the usual way with commands that are parsed already."""
+        """Take the slow path with commands that are parsed already."""
 
     @abstractmethod
     def await_replies(self, slots: ReplySlots) -> None:
@@ -43,7 +38,7 @@ class FastPathClient(ClientState, Responder):
 
 
 class SharedBatch(msgspec.Struct, eq=False):
-    """Clients that have sent commands, and the base of their `SharedResponder`. The commands have the clients' order.
+    """The commands of several clients, in the order of these clients. Subclasses are their `SharedResponder`.
 
     counts: how many of the commands each client has.
     """
@@ -60,7 +55,7 @@ class SharedBatch(msgspec.Struct, eq=False):
     counts: list[int] = []
 
     def add(self, client: FastPathClient, commands: list[list[bytes]]) -> None:
-        """Add the commands of one more client. Hot."""
+        """Add the commands of one more client. This runs for nearly every request."""
         count = len(commands)
         client.pipeline = commands
         if client.db:
@@ -68,7 +63,7 @@ class SharedBatch(msgspec.Struct, eq=False):
             self.databases.update(dict.fromkeys(range(start, start + count), client.db))
         self.clients.append(client)
         self.counts.append(count)
-        self.commands += commands
+        self.commands.extend(commands)
 
     def each(self) -> Iterator[tuple[Responder, int]]:
         return zip(self.clients, self.counts, strict=True)
@@ -90,12 +85,12 @@ class ClientBatch(SharedBatch, eq=False):
     """A batch whose clients get the state machine's replies unchanged.
 
     While the batch is in flight, a client may close its connection, send more, or get a message. It then no longer
-    `can_take_fast_path`, and gets its replies the usual way.
+    `can_take_fast_path`, and gets its replies by the slow path.
 
     encoded: what to send to each client. None: the client has got its replies already.
-    prepared: the replies that `encoded` was made from, before anybody knew whether they may be sent.
-    destination: see `Routing.submit_to`. None: it is not known yet.
-    first_tries: the responders of clients with a blocking command. A null goes there, and never to the socket.
+    prepared: the replies that `on_read_ahead` has encoded, before their read round was confirmed.
+    destination: the group or groups that get the batch (`Routing.submit_to`). None: not known yet.
+    first_tries: the responders of clients with a blocking command. A null reply blocks its client, and is not sent.
     """
 
     encoded: list[Message | None] = []
@@ -114,7 +109,8 @@ class ClientBatch(SharedBatch, eq=False):
         return [own[0] if len(set(own)) == 1 else None for own in self.shares(groups)]
 
     def divided(self, groups: Sequence[object]) -> dict[object, ClientBatch]:
-        """Return a batch for each group. `groups`: that of each client. Hot in a spread database."""
+        """Return a batch for each group. `groups`: that of each client. Size and cost are shared by number of
+        commands."""
         distinct = dict.fromkeys(groups)
         if len(distinct) < 2:
             return dict.fromkeys(distinct, self)
@@ -129,7 +125,7 @@ class ClientBatch(SharedBatch, eq=False):
             part.cost = self.cost * len(part.commands) // start
         return parts
 
-    def shares(self, items: Sequence[T]) -> Iterator[Sequence[T]]:
+    def shares[T](self, items: Sequence[T]) -> Iterator[Sequence[T]]:
         """Divide `items`, of which there is one for each command, among the clients."""
         start = 0
         for count in self.counts:
@@ -137,8 +133,8 @@ class ClientBatch(SharedBatch, eq=False):
             start += count
 
     def on_read_ahead(self, replies: list[Reply], start: int, stop: int) -> None:
-        """Encode the replies while the read round is still in flight: this process would only wait. See
-        `SharedResponder`."""
+        """Encode the replies while the read round is in flight, when this process would otherwise wait. `on_replies`
+        sends them (`SharedResponder`)."""
         self._encode(replies[start:stop])
         self.prepared = replies
 
@@ -171,11 +167,12 @@ class ClientBatch(SharedBatch, eq=False):
                 self.encoded = encode_separately(replies, self.resp3)
             else:
                 self.encoded = encode_shares(replies, self.counts, self.resp3)
-        except Exception:  # one of them cannot be encoded: each client encodes its own, and only one has to pay
+        except Exception:  # let each client encode its own replies, so that a huge or bad one affects no other client
             self.encoded = [None] * len(self.clients)
 
     def send_what_is_due(self) -> None:
-        """Send the replies at the end of the pass. Hot."""
+        """Send the replies at the end of the pass. They go straight to the sockets of clients that are still on the
+        fast path, which avoids `finish` for each client."""
         clients, encoded = self.clients, self.encoded
         ends: list[End | None] = []
         for client, data in zip(clients, encoded):  # noqa: B905 (a keyword makes the call slow)
@@ -187,16 +184,19 @@ class ClientBatch(SharedBatch, eq=False):
                 ends.append(None)
                 if data is not None:
                     self.first_tries.get(client, client).on_encoded([joined(data)])
+
         sent_bytes, rest = send_each(ends, encoded)
         if clients:
             clients[0].traffic.sent_bytes += sent_bytes
+
+        # The connection keeps what its socket did not take, or finds the socket's error.
         for position, sent in rest:
             data = encoded[position]
             assert data is not None
             clients[position].send(joined(data)[sent:])
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        """Hot with several groups."""
+        """Send replies that are encoded already, such as those of a request that another member has executed."""
         if sum(map(len, replies)) > BATCH_BYTES_MAX:  # some may have to be sent in pieces
             for client, share in zip(self.clients, self.shares(replies), strict=True):
                 self.first_tries.get(client, client).on_encoded(share)

@@ -4,8 +4,6 @@ Some libraries send INFO on each new connection, so a pass for each INFO would m
 result of a long pass is therefore cached.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import chain, islice
 from typing import Final, Protocol

@@ -1,7 +1,5 @@
 """The filters of CLIENT KILL and CLIENT LIST. A client must match all filters."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from math import inf

@@ -1,7 +1,5 @@
 """The client port: takes new clients in, or refuses them."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from functools import partial
@@ -140,7 +138,8 @@ class ClientPort:
     # ---- clients with TLS
 
     def _on_tls_client(self, client: ClientState, received: bytes) -> None:
-        """`client` has begun a TLS handshake, so it continues as another client. See `Frontend.on_tls_client`."""
+        """Hand the socket of a client that has begun TLS to the handshake thread. It continues as another client. See
+        `Frontend.on_tls_client`."""
         context = self._frontend.certificates.for_clients
         if context is None:
             self._frontend.complain("tls_handshake_failed", client.address, reason=NO_TLS.text.removeprefix("ERR "))

@@ -1,26 +1,28 @@
 """One client's connection: bytes in, commands out to the machine or to their handlers, replies back in order.
 
-The file follows the way of a command from top to bottom. A connection takes all complete commands that it has received
-as one *pipeline*, up to a limit, and works on one pipeline at a time. So the replies are in order, and a client with a
-deep pipeline cannot keep others waiting.
+This is the *slow path*, which can serve any command. The file follows a command from top to bottom. A connection takes
+all complete commands that it has received as one *pipeline*, up to a limit, and works on one pipeline at a time. So the
+replies are in order, and a client with a deep pipeline cannot keep others waiting.
 
-A pipeline goes one way as a whole:
+A pipeline is executed as a whole, in one of three ways:
 
 - If any command writes, all commands for the machine go through the log, reads too, and keep their order.
 - Otherwise, if there is any linearizable read, all reads wait for one read round.
 - Otherwise there are only dirty reads, which are answered from the local state at once.
 
 A pipeline with other commands than these and PING or ECHO is taken apart by `dispatcher.py`. Single commands, short
-pipelines and whole transactions take `fast_path.py`, together with those of other clients. A reply that is too long to
-be encoded at once leaves by `huge_replies.py`.
+pipelines and whole transactions take `fast_path.py`, together with those of other clients. `huge_replies.py` sends a
+reply that is too long to be encoded at once.
 
-As with Redis, a client may send for a long time before it reads any reply. Its replies then fill the socket, and it
-would wait for us to receive while we wait for it to receive. So while replies are stuck, the connection goes on
+As with Redis, a client may send for a long time before it reads any reply. Its replies then fill the socket. If the
+member stopped receiving, each side would wait for the other. So while replies are stuck, the connection keeps
 receiving, but executes nothing. The client may take as long as it likes: a connection is closed for the memory that
 it takes (`client.query_buffer_bytes_max` for one client, `client.memory_max` for all), and never for being slow.
-"""
 
-from __future__ import annotations
+A subscriber need not read between its commands: Celery subscribes to each result, and reads only in `get()`. It would
+miss messages if its SUBSCRIBE waited. So its commands are executed, and `client.pubsub_buffer_limit` bounds its
+output.
+"""
 
 import socket
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +30,7 @@ from typing import Final
 
 from raftkv.commands.command import DIRTY, KINDS, READ, Kind
 from raftkv.commands.failures import ADDRESS_UNKNOWN, SHED, Failure
-from raftkv.commands.replies import Encoded, Error, Reply
+from raftkv.commands.replies import Encoded, Error, Reply, printable
 from raftkv.errors import ProtocolError
 from raftkv.frontend.access import ARGS_MAX, may_be_for_other_group, moved, redirects_to_groups
 from raftkv.frontend.client_batch import FastPathClient
@@ -36,6 +38,7 @@ from raftkv.frontend.cluster_node import may_be_for_node
 from raftkv.frontend.dispatcher import HIDDEN, Dispatcher, ReplySlots, cut_pipeline
 from raftkv.frontend.fast_path import RECEIVE_BYTES, FastPath
 from raftkv.frontend.frontend import HEAVY_BYTES, Frontend
+from raftkv.frontend.parts.pubsub.confirmations import WHILE_UNCONFIRMED
 from raftkv.frontend.ping_replies import PingSlots, count_pings
 from raftkv.frontend.pings import split_pings
 from raftkv.frontend.table import lowest_kind
@@ -64,24 +67,26 @@ class ClientConnection(FastPathClient, SheddableClient):
     ) -> None:
         super().__init__(frontend, sock, client_id, address, local_address)
         self._fast_path: FastPath
-        """Chosen whenever `can_take_fast_path` becomes true."""
+        """The fast path for this client's protocol, READONLY and user. Set when `can_take_fast_path` becomes true."""
 
         self._receive: Callable[[int], bytes] = sock.recv if isinstance(sock, TlsSocket) else self._receive_first
         self._receive_bytes = RECEIVE_BYTES
         self._unread = False
-        """Whether the kernel may have more data of this client. The kernel will not say so again."""
+        """Whether the socket may have unread data. Events are edge-triggered, so none will report that data again."""
 
         self._scheduled = False
-        """Whether the event loop is about to call `go_on`."""
+        """Whether the event loop is about to call `resume`."""
 
         self._slots: ReplySlots | None = None
+        """How to make the client's replies from the machine's. None: the machine's replies are sent unchanged."""
+
         self.shed_with = None
 
     # ---- bytes in
 
     def _receive_first(self, count: int) -> bytes:
-        """The first call of `_receive`. Clients with and without TLS use the same port, and their first byte tells them
-        apart."""
+        """Receive the client's first bytes, and hand over a TLS handshake. Clients with and without TLS use the same
+        port, and their first byte tells them apart."""
         data = self.sock.recv(count)
         self._receive = self.sock.recv
         if data.startswith(HANDSHAKE_BYTE):
@@ -95,9 +100,10 @@ class ClientConnection(FastPathClient, SheddableClient):
         self._look_for_more()
 
     def on_event(self, events: int) -> None:
-        """Note that an idle client has sent something. `FastPath.go_on` does the rest, for all such clients together.
-        Hot."""
+        """Handle an event of the socket. If an idle client has sent something, only add the client to its fast path,
+        which then receives from all its clients together. This runs for nearly every request."""
         if events != DATA or not self.can_take_fast_path or self.busy:
+            # The slow path. `AcceptQueue` detects an overload by the clients that leave without their replies.
             self.can_take_fast_path = self.can_take_fast_path and events == ROOM
             if events & ENDING and (self.busy or self._scheduled) and self.waiting is None:
                 self.is_unanswered = True
@@ -109,8 +115,9 @@ class ClientConnection(FastPathClient, SheddableClient):
             if self.ending and (self.waiting is not None or self in self.frontend.pause.clients):
                 self.close("closed by client")  # as in Redis, a client that has closed its sending side does not wait
             if self.memory_bytes:
-                self.weigh()
+                self.update_memory_usage()
             return
+
         self.busy = True
         self.last_active_ms = self.event_loop.pass_ms
         fast_path = self._fast_path
@@ -130,14 +137,30 @@ class ClientConnection(FastPathClient, SheddableClient):
         self.queued, self.pipeline_bytes = commands, sum(map(command_bytes, commands))
         self._look_for_more()
 
+    @property
+    def _must_read_first(self) -> bool:
+        """Whether the client's commands wait until it has read its output."""
+        return self.has_kept and not self._may_leave_unread
+
+    @property
+    def _may_leave_unread(self) -> bool:
+        """Whether the client's commands are executed despite unread output, as a subscriber's are. A former subscriber
+        counts, because it may be between two subscriptions. It may also have returned to a connection pool, so at the
+        output limit it waits like any other client."""
+        if not (self.has_subscribed and self.authenticated) or self.huge_reply is not None:
+            return False
+        return not self.frontend.limits.is_above_hard_limit(self)
+
     def on_readable(self) -> None:
-        # While replies are stuck, receiving goes on; but a client that has not logged in must not fill our memory.
+        # Leave input in the socket until the earlier commands are answered. While replies are stuck, keep receiving, or
+        # both sides would wait. But a client that has not logged in must not fill this member's memory.
         has_work = self.busy or bool(self.queued) or self.parser.pending
-        must_wait = not self.authenticated if self.has_kept else has_work
+        must_wait = not self.authenticated if self._must_read_first else has_work
         if must_wait:
             self._unread = True
         if must_wait or self.close_when_sent:
             return self.event_loop.poller.pause_reading(self.fd)
+
         if self._unread:
             self.event_loop.poller.resume_reading(self.fd)
         try:
@@ -153,36 +176,38 @@ class ClientConnection(FastPathClient, SheddableClient):
         count = len(data)
         self.traffic.received_bytes += count
         self.frontend.stats.reads += 1
+
         # A full buffer may mean that there is more, and the kernel reports each arrival only once (edge-triggered).
         is_full = count == wanted_bytes
         self._unread = is_full or self.ending
         if is_full and self._receive_bytes < self.frontend.settings.client.turn_bytes:
             self._receive_bytes = min(self._receive_bytes * 4, self.frontend.settings.client.turn_bytes)
+
         try:
             self.parser.feed(data)
-            if self.has_kept:
+            if self._must_read_first:
                 self._keep_input()
             return self._look_for_more()
         except Exception as error:
             return self.fail(error)
 
     def _on_end(self) -> None:
-        """The client has closed its sending side. It still gets all its replies."""
+        """Handle the end of the client's input. The client still gets all its replies before the connection closes."""
         self.ending = True
         self._unread = False
         if self.busy or self.queued or self.parser.pending or self.held is not None:
-            return  # this method is called again when they are done
+            return  # this method is called again when the remaining commands are answered
         if self.has_unsent:
             self.close_when_sent = True
         else:
             self.close("closed by client")
 
-    def go_on(self) -> None:
-        """Do what was left over. The event loop calls this after `_look_for_more`."""
+    def resume(self) -> None:
+        """Execute the next pipeline, or receive more input. The event loop calls this after `_look_for_more`."""
         self._scheduled = False
         if self.closed or self.close_when_sent:
             return
-        if self.has_kept:
+        if self._must_read_first:
             if self._unread:
                 self.on_readable()
         elif self.busy:
@@ -196,8 +221,12 @@ class ClientConnection(FastPathClient, SheddableClient):
             self.on_readable()
 
     def _take_pipeline(self) -> None:
+        """Execute the next pipeline: the commands that the last one has left over, or else newly parsed ones."""
         if self.frontend.is_stopping:
             return None
+        if self.tracking is not None and self.tracking.awaits_messages:
+            return self._look_for_more()
+
         if self.queued:
             commands, self.queued = self.queued, []
         else:
@@ -208,13 +237,14 @@ class ClientConnection(FastPathClient, SheddableClient):
                 self.close_when_sent = True
                 return self.send_soon(encode(Error(f"ERR Protocol error: {error}"), self.resp3))
             self.pipeline_bytes = self.parser.size_bytes
+
         if commands:
             self.last_active_ms = self.event_loop.pass_ms
             size_bytes = self.pipeline_bytes
             if self.transaction is not None:  # its EXEC may be in this pipeline
                 size_bytes += self.transaction.size_bytes
             if size_bytes > self.frontend.commands.bytes_max and len(commands) > 1:
-                commands, self.queued = commands[:1], commands[1:]  # together they would not fit into one frame
+                commands, self.queued = commands[:1], commands[1:]  # together they would not fit into a peer frame
             if self.ending:
                 self.on_pipeline_after_end(commands)
             if self.shed_with is not None:
@@ -228,7 +258,8 @@ class ClientConnection(FastPathClient, SheddableClient):
         return None
 
     def _commands_max(self) -> int:
-        """A pipeline in a spread database is divided among groups. Each of them gets as much as one group would."""
+        """Return the most commands that one pipeline may have. In a sharded database, a pipeline is divided among
+        groups, so each of them may get as many commands as a single group would."""
         frontend, routing = self.frontend, self.frontend.replica.groups.routing
         most = frontend.settings.client.turn_commands_max
         if routing is None or (not self.db and redirects_to_groups(frontend)):
@@ -236,21 +267,22 @@ class ClientConnection(FastPathClient, SheddableClient):
         return most * min(len(routing.placement.holders[self.db]), TURNS_AT_ONCE_MAX)
 
     def _keep_input(self) -> None:
-        """Keep received data: the rest of its command is missing, or the client has to take its replies first."""
-        self.weigh()
+        """Count buffered input as the client's memory, and close the connection above the limit. Input stays buffered
+        while its command is incomplete, or while the client has to read its replies first."""
+        self.update_memory_usage()
         if self.parser.buffered_bytes > self.frontend.settings.client.query_buffer_bytes_max:
             self.frontend.stats.query_buffer_limit_disconnections += 1
             self.cut_off("query buffer limit reached")
 
     def _look_for_more(self) -> None:
-        """Have the event loop call `go_on` when it is this connection's turn, if there is more to do.
+        """Have the event loop call `resume` when it is this connection's turn, if there is more to do.
 
-        Once only: a connection that stands in the event loop's list twice would put itself there four times in the next
-        pass, and its pipeline would push all others aside."""
+        A connection is queued only once. If it were in the event loop's queue twice, it would add itself four times in
+        the next pass, and starve the other clients."""
         if self._scheduled or self.closed:
             return
         has_more = self._unread
-        if not self.has_kept:
+        if not self._must_read_first:
             has_more = not self.busy and bool(has_more or self.queued or self.parser.pending or self.ending)
         if has_more:
             self._scheduled = True
@@ -259,7 +291,8 @@ class ClientConnection(FastPathClient, SheddableClient):
     # ---- commands out
 
     def _run(self, commands: list[list[bytes]]) -> None:
-        """Execute one pipeline. Hot: when all its commands are the machine's, this loop is the only look at them."""
+        """Execute one pipeline. If all its commands are the machine's, submit them together, which avoids the
+        dispatcher's checks for each command."""
         frontend = self.frontend
         if frontend.watching:
             return self._dispatch(commands)
@@ -280,9 +313,12 @@ class ClientConnection(FastPathClient, SheddableClient):
             self._slots = None
             cost = 0
             if may_be_long:
+                # Leave the rest for the next pipeline, so that other clients are served between long commands.
                 count, lowest, cost = cut_pipeline(self, commands)
                 commands, self.queued = commands[:count], commands[count:] + self.queued
             self.last_command = commands[-1][0]
+
+            # This member answers PING and ECHO itself. Their replies are merged with the machine's later.
             if (pings := split_pings(commands)) is not None:
                 if max(map(len, pings.commands)) > ARGS_MAX:  # the dispatcher refuses it
                     return self._dispatch(commands)
@@ -291,12 +327,13 @@ class ClientConnection(FastPathClient, SheddableClient):
                 if not pings.others:
                     return self.show(pings.replies, self.resp3)
                 self._slots, commands = PingSlots(pings), pings.others
+
             databases = dict.fromkeys(range(len(commands)), self.db) if self.db else IN_DATABASE_0
             return self._submit(KINDS[lowest], commands, databases, cost=cost)
         return self._dispatch(commands)
 
     def _dispatch(self, commands: list[list[bytes]]) -> None:
-        """Execute a pipeline in which not all commands are the machine's."""
+        """Execute a pipeline command by command (`dispatcher.py`), then submit what was collected for the machine."""
         dispatcher, meter = Dispatcher(self), self.frontend.meter
         self.pipeline = commands
         mark = meter.begin()
@@ -304,8 +341,9 @@ class ClientConnection(FastPathClient, SheddableClient):
         meter.end(mark, dispatcher.own_commands, dispatcher.own_replies)
         if self.closed:
             return
+
         self.queued = commands[taken:] + self.queued
-        self.frontend.stats.commands += taken - len(dispatcher.commands)
+        self.frontend.stats.commands += taken - len(dispatcher.commands)  # `_submit` counts the others
         if self.busy:  # the last command is answered later
             self.pipeline = []
             if dispatcher.slots:
@@ -334,7 +372,9 @@ class ClientConnection(FastPathClient, SheddableClient):
         added_bytes: int = 0,
         may_redirect: bool = True,
     ) -> None:
-        """`added_bytes`: the room that the commands need beyond that of the pipeline."""
+        """Send commands to the Raft group as one request, or answer dirty reads at once.
+
+        `added_bytes`: the room that the commands need beyond that of the pipeline."""
         frontend = self.frontend
         frontend.stats.commands += len(commands)
         self.pipeline = commands
@@ -342,10 +382,10 @@ class ClientConnection(FastPathClient, SheddableClient):
             replies = frontend.read_dirty(commands, databases)
             if replies is not None:
                 return self.on_replies(replies, 0, len(commands))
-            kind = READ
+            kind = READ  # a key is not here
         self.busy = True
         if self.pipeline_bytes >= HEAVY_BYTES:
-            self.weigh()
+            self.update_memory_usage()
         size_bytes = self.pipeline_bytes + added_bytes
         return self.submit_request(
             Request(kind, commands, databases, size_bytes, self, [self], system, cost=cost, may_redirect=may_redirect)
@@ -380,7 +420,7 @@ class ClientConnection(FastPathClient, SheddableClient):
         self._on_failure([outcome_unknown(argv, error) for argv in self.pipeline])
 
     def _on_failure(self, errors: list[Error]) -> None:
-        """The machine has replied to nothing. `errors` are the client's replies, and need no translation."""
+        """Answer a request that has failed as a whole. `errors` are the client's replies, and need no translation."""
         self.frontend.meter.count_error(errors[0], len(errors))
         if self.frontend.disconnects_at(errors[0]):
             return self.disconnect()
@@ -409,12 +449,14 @@ class ClientConnection(FastPathClient, SheddableClient):
             self.frontend.stats.shed_ms = self.frontend.now_ms()
 
     def on_pipeline_after_end(self, commands: list[list[bytes]]) -> None:
-        """The replica cannot see how long these commands have waited for the event loop, so they are shed here."""
+        """Decide whether to shed a pipeline whose client has closed its sending side. The replica cannot decide this,
+        because it cannot see how long the commands have waited for the event loop."""
         self.is_unanswered = True
         if self.has_left and self.frontend.accept_queue.is_loop_overloaded and not any(map(_is_client_reply, commands)):
             self.shed_with = SHED
 
     def shed_later_pipeline(self, commands: list[list[bytes]], error: Failure) -> None:
+        """Refuse a pipeline as shed. Once one is shed, all later ones are, because they may depend on it."""
         self.pipeline = commands
         self.on_shed(error)
         self.on_not_done(error)
@@ -427,14 +469,18 @@ class ClientConnection(FastPathClient, SheddableClient):
         self.pipeline = []  # an idle client must not keep a value of 60 MB in memory
         if not self.queued:
             self.pipeline_bytes = 0
+        self.frontend.pause.writers.pop(self, None)
         if self.closed:
             return
+
         if self.is_dismissed:
             self.close_when_sent = True
         if data or self.close_when_sent:
             self.send_soon(data)
         if self.tracking is not None:
             self.tracking.on_answered()
+
+        # The fast path receives from the socket and sends to it directly. It would overtake leftover input or output.
         has_input = self.queued or self._unread or not self.parser.is_fresh
         is_ending = self.ending or self.close_when_sent
         self.can_take_fast_path = not (has_input or is_ending or self.has_kept or self.special)
@@ -447,7 +493,7 @@ class ClientConnection(FastPathClient, SheddableClient):
         else:
             self._look_for_more()
         if self.memory_bytes or self.transaction is not None:
-            self.weigh()
+            self.update_memory_usage()
 
     # ---- a socket that is full
 
@@ -458,17 +504,19 @@ class ClientConnection(FastPathClient, SheddableClient):
             self._look_for_more()
 
     def on_backpressure(self) -> None:
-        """Replies are stuck. Perhaps the client is stuck too, because it is still sending: receive from now on."""
+        """Keep receiving while the socket takes no more replies. The client may be stuck too, because it is still
+        sending."""
         self.can_take_fast_path = False
-        self.weigh()
-        if self.gets_messages:
+        self.update_memory_usage()
+        is_between_subscriptions = self.has_subscribed and printable(self.last_command.lower()) in WHILE_UNCONFIRMED
+        if self.gets_messages or is_between_subscriptions:
             self.frontend.limits.on_unread(self)
         self._look_for_more()
 
     # ---- changes and the end
 
     def move_to(self, frontend: Frontend) -> None:
-        """Be served by `frontend` from now on, with everything that was received and is still to be answered."""
+        """Move this connection to the member's next incarnation, with all input that is still to be answered."""
         before = self.frontend
         self.frontend, self.event_loop, self.traffic = frontend, frontend.event_loop, frontend.stats.traffic
         for part, old_part in zip(frontend.parts, before.parts, strict=True):
@@ -486,7 +534,8 @@ class ClientConnection(FastPathClient, SheddableClient):
         return None
 
     def close(self, reason: str) -> None:
-        """After a clean stop (`parts/stopping.py`) or a dismissal (`parts/stranded.py`), the replies must arrive."""
+        """Close the connection. At a clean stop (`parts/stopping.py`) or a dismissal (`parts/stranded.py`), the socket
+        lingers, because the last replies must arrive."""
         if (self.frontend.is_stopping or self.is_dismissed) and not self.closed:
             has_input = bool(self.queued) or not self.parser.is_fresh
             self.frontend.stopping.lingering.add(
@@ -498,9 +547,9 @@ class ClientConnection(FastPathClient, SheddableClient):
     def on_closed(self, reason: str) -> None:
         self.can_take_fast_path = False
         self.is_unanswered |= self._scheduled
-        self.huge_reply = None
         self.queued = []
         self.frontend.on_client_closed(self, reason)
+        self.huge_reply = None
 
 
 def _is_client_reply(argv: list[bytes]) -> bool:

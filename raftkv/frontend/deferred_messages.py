@@ -12,8 +12,6 @@ What the machine publishes itself, for scripts or as notifications, takes anothe
 defers messages only among commands that publish nothing (`CommandTable.never_publishing`).
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 
@@ -78,6 +76,8 @@ def publish_each(frontend: Frontend, messages: list[list[bytes]]) -> list[Reply]
 def split_messages(client: ClientState, commands: list[list[bytes]]) -> tuple[list[list[bytes]], list[list[bytes]]]:
     """Divide a pipeline that begins with MULTI into the rest, and the PUBLISH commands that precede its last one."""
     start = last = len(commands) - 1
+    if commands[last - 1][0] not in CHANNEL_KINDS:  # nearly always
+        return commands, []
     while start and may_publish(client, commands[start - 1]):
         start -= 1
     if start == last or len(commands) - 2 > client.frontend.settings.client.transaction_commands_max:

@@ -3,20 +3,14 @@
 The line has Redis's fields. Features that do not exist here look as in a Redis that does not use them.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raftkv.commands.replies import printable
-
-if TYPE_CHECKING:
-    from raftkv.frontend.frontend import ClientState
+lazy from raftkv.frontend.frontend import ClientState
 
 
 def line(client: ClientState) -> bytes:
     """One line of CLIENT LIST, with its line end. Times are in seconds, sizes in bytes."""
     now_ms = client.frontend.now_ms()
-    client.weigh()
+    client.update_memory_usage()
     query_bytes = client.parser.buffered_bytes
     subscriptions, transaction = client.subscriptions, client.transaction
     fields = {

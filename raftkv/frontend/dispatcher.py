@@ -14,18 +14,17 @@ Each command meets these checks, in this order. The first one that applies deals
 
     1. CLIENT PAUSE stops it          the pipeline ends before it, as it does before a script after deferred messages
     2. it is refused (`access.py`)    the error is its reply
-    3. a transaction is open          it is queued for EXEC
-    4. it begins a whole transaction  the transaction is collected for the machine, as one command
-    5. it publishes after a write     the message waits for the machine's replies (`deferred_messages.py`)
-    6. it is the connection's own     its handler is executed
-    7. it is a read with MAXLAG       it is answered when this member's state is new enough
-    8. it may wait for a key          see `first_try.py`
-    9. it restores many libraries     see `function_restore.py`
-    10. a follower has to serve it    it goes to the machine alone, and is not redirected (`cluster_node.py`)
-    11. otherwise                     it is collected for the machine
+    3. it restores a Roaring bitmap   the pipeline ends before it, until it is converted (`parts/bitmap_restores.py`)
+    4. a transaction is open          it is queued for EXEC
+    5. it begins a whole transaction  the transaction is collected for the machine, as one command
+    6. it publishes after a write     the message waits for the machine's replies (`deferred_messages.py`)
+    7. it is the connection's own     its handler is executed
+    8. it is a read with MAXLAG       it is answered when this member's state is new enough
+    9. it may wait for a key          see `first_try.py`
+    10. it restores many libraries    see `function_restore.py`
+    11. a follower has to serve it    it goes to the machine alone, and is not redirected (`cluster_node.py`)
+    12. otherwise                     it is collected for the machine
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -36,6 +35,7 @@ from typing import Any, Final, cast
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.addresses import join_address
 from raftkv.commands.command import DIRTY, LOCAL, Command, Kind
 from raftkv.commands.replies import OK, Encoded, Error, Reply
 from raftkv.frontend import first_try, function_restore
@@ -77,14 +77,14 @@ from raftkv.frontend.transaction import (
 from raftkv.machine.envelope import decode_envelope, inside_once, is_once, unwrap
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.replica.request import BYTES_PER_COST
-from raftkv.settings import HttpSettings, join_address
+from raftkv.settings import HttpSettings
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_parse import TooLarge
 
 WEB_REQUEST_ARGS: Final = frozenset({b"post", b"host:"})
-"""How lines of an HTTP request begin. A web page can make its reader's browser send one here. Its lines would be
-taken for inline commands, those of the body too, so the connection ends at such a line, as in Redis."""
+"""The first words of lines that reveal an HTTP request. A web page can make a browser send such a request here. The
+lines of its body would be executed as inline commands, so the connection ends at such a word, as in Redis."""
 
 WEB_METHODS: Final = frozenset({b"GET", b"HEAD", b"POST", b"PUT", b"DELETE", b"OPTIONS"})
 
@@ -93,7 +93,7 @@ PIPELINE_COST_MAX: Final = 100_000
 long commands."""
 
 WATCHED_TOGETHER_MAX: Final = 100
-"""Each WATCH looks at all keys that its connection watches already. With more keys than this, a WATCH goes alone."""
+"""With more watched keys than this, a WATCH begins a new pipeline, because each WATCH looks at all of them."""
 
 SUBCOMMAND_COST: Final = 300
 """The work of COMMAND INFO for a command with many subcommands."""
@@ -106,11 +106,11 @@ _PUBLISHING: Final = frozenset({"publish", "spublish"})
 _WAITING_SOMETIMES: Final = _PUBLISHING | {"exec", "watch"}
 """These commands of the connection wait for the commands before them only in some cases."""
 
-AWAITED: Final[Any] = object()
+AWAITED: Final[Any] = sentinel("AWAITED")
 """A slot for a reply of the machine."""
 
-HIDDEN: Final[Any] = object()
-"""The same, if the client does not want to see the reply."""
+HIDDEN: Final[Any] = sentinel("HIDDEN")
+"""A slot for a reply of the machine that the client has turned off (CLIENT REPLY)."""
 
 _name_of: Final = itemgetter(0)
 
@@ -122,7 +122,7 @@ class ReplySlots(list[Reply]):
 
     translations: position among the machine's replies -> the function that makes the client's reply from that one.
         It also gets the error if the whole request fails, but its result is then ignored.
-    measures: the same position -> who wants to know the client's reply (`parts/usage.py`).
+    measures: the same position -> the function that measures the client's reply (`parts/usage.py`).
     """
 
     __slots__ = ("measures", "translations")
@@ -161,18 +161,18 @@ class ReplySlots(list[Reply]):
 
 
 class Dispatcher(msgspec.Struct, eq=False):
-    """Deals with one pipeline.
+    """Executes or collects the commands of one pipeline.
 
     slots: the replies that are known, and places for the machine's.
     commands, kind, databases, system, may_redirect: the commands for the machine, as `Replica.submit` takes them.
-    cost: that of the commands so far (`KeyView.cost_of`).
+    cost: the cost of the commands so far (`KeyQueries.cost_of`).
     added_bytes: the room that the commands need in the log beyond that of the pipeline, in multiples of BYTES_PER_COST.
     own_commands, own_replies: what the connection has answered itself, for the `Meter`.
     may_have_transactions: whether the other transactions of this pipeline may be taken as a whole, too.
     began_in_transaction: whether an earlier pipeline has queued commands for an EXEC of this one.
     deferred_bytes: the size of the messages that wait for the machine's replies.
     must_confirm: whether the replies wait until the other members know of changed subscriptions.
-    position: that of the next command.
+    position: the index of the next command in the pipeline.
     is_over: whether the pipeline ends at `position`.
     """
 
@@ -195,8 +195,9 @@ class Dispatcher(msgspec.Struct, eq=False):
     is_over: bool = False
 
     def take(self, commands: list[list[bytes]]) -> int:
-        """Deal with `commands`, as far as they can go together. Returns how many are dealt with; the rest belongs to
-        the next pipeline. Afterwards the client may be closed, or busy: then its last command is answered later."""
+        """Execute or collect `commands`, as far as they can go together, and return how many were taken. The rest
+        belongs to the next pipeline. Afterwards the client may be closed, or busy: then its last command is answered
+        later."""
         client = self.client
         pause, table = client.frontend.pause, client.frontend.commands
         self.began_in_transaction = client.transaction is not None
@@ -204,16 +205,21 @@ class Dispatcher(msgspec.Struct, eq=False):
         self.must_confirm = unconfirmed is not None
         while self.position < len(commands) and not self.is_over:
             argv = commands[self.position]
+
+            # Deferred messages are published last. A command that publishes in the machine would overtake them.
             if self.deferred_bytes and (
                 self.deferred_bytes >= DEFERRED_BYTES_MAX or argv[0] not in table.never_publishing
             ):
                 break
+
             spec = table.get(argv[0])
             if spec is None or spec.is_divided:
                 spec = table.spec_of(argv)
             if self.must_confirm and (spec is None or spec.name not in WHILE_UNCONFIRMED):
-                client.busy = not self.position  # the next confirmation resumes it
+                client.busy = not self.position  # the next confirmation resumes the client
                 break
+
+            # The checks that the module's docstring lists, in that order. `_take_single` continues them.
             if pause.until_ms and pause.stops(spec, argv, self._queued):
                 self._pause()
                 break
@@ -223,6 +229,10 @@ class Dispatcher(msgspec.Struct, eq=False):
                 self._refuse(spec, argv, refused)
                 continue
             assert spec is not None  # otherwise the command is unknown, and refused
+            if client.frontend.bitmap_restores.is_needed(spec, argv):
+                if not self.position:
+                    client.frontend.bitmap_restores.add(client, argv)
+                break
             if spec.name == "script":
                 note_debug_mode(client, argv)
             if client.transaction is not None and spec.in_transaction != "at once":
@@ -240,6 +250,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         return len(commands) if client.closed or client.close_when_sent else self.position
 
     def _hold_replies(self, unconfirmed: bytearray | None) -> None:
+        """Hold back the replies until the other members know of the changed subscriptions. `unconfirmed`: the output
+        that is held from earlier pipelines."""
         client = self.client
         client.held = unconfirmed
         if self.slots and not (client.busy or client.closed):
@@ -265,6 +277,7 @@ class Dispatcher(msgspec.Struct, eq=False):
             self._take_for_machine(spec, argv)
 
     def _pause(self) -> None:
+        """Pause the client at a command that CLIENT PAUSE stops. If commands precede it, they are answered first."""
         if not self.position:
             self.client.frontend.pause.add(self.client)
 
@@ -296,11 +309,13 @@ class Dispatcher(msgspec.Struct, eq=False):
             client.close_when_sent = True
 
     def _take_transaction(self, commands: list[list[bytes]]) -> None:
-        """Deal with a whole transaction at once. If that is not possible, the MULTI stays the next command."""
+        """Collect MULTI to EXEC as one command for the machine. If that is not possible, MULTI stays the next
+        command."""
         client, frontend = self.client, self.client.frontend
         self.may_have_transactions = False  # looking for an EXEC again at each MULTI could take long
         if frontend.watching or client.special or client.watched:  # an EXEC with watches may have to go alone
             return
+
         whole = up_to_exec(commands, self.position)
         rest, messages = split_messages(client, whole)
         if (messages or self.deferred_bytes) and not self._may_defer(commands, whole):
@@ -312,6 +327,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         request, count = exec_request(client, queued), len(whole) - 2
         if len(request.argv[1]) > frontend.commands.bytes_max:
             return
+
+        # MULTI and the queued commands get their usual replies, although only the EXEC reaches the machine.
         self.may_have_transactions = True
         frontend.stats.commands += count
         self.own_commands.append(commands[self.position])
@@ -333,6 +350,7 @@ class Dispatcher(msgspec.Struct, eq=False):
         if must_wait:
             self.is_over = True
             return
+
         if frontend.watching and spec.name == "exec":
             for queued in self._queued:
                 self._show(*queued)
@@ -341,17 +359,21 @@ class Dispatcher(msgspec.Struct, eq=False):
             client.tracking.on_command(spec, argv, self._queued)
         if spec.subcommands:
             self.cost += SUBCOMMAND_COST
+
+        # Hold the output until the other members know of the change. Their PUBLISH must count a confirmed subscriber.
         if self._changes_subscriptions(spec) and (self.must_confirm or frontend.confirmations.must_wait):
             self.must_confirm, client.held = True, bytearray()
             self.cost += NAME_COST * len(argv)
+
         reply = handler(spec, argv)
         self._take_reply(spec, argv, reply, noted)
         has_held = client.held is not None and not self.must_confirm
-        if client.held is not None:  # later messages cannot overtake these: the pipeline ends here, or they are held
+        if client.held is not None:  # later messages cannot overtake these: they are held, or the pipeline ends here
             self.slots.append(Encoded(client.take_held()))
         if reply is UNFINISHED:  # the rest of the command is left for the next pass
             self.is_over = True
             return
+
         if frontend.watching:
             self._show(spec, argv)
         self.position += 1
@@ -362,6 +384,7 @@ class Dispatcher(msgspec.Struct, eq=False):
     def _take_reply(
         self, spec: Command, argv: list[bytes], reply: Reply | NoReply, noted: AuditedCommand | None
     ) -> None:
+        """Take a handler's result: a command for the machine, no reply for now, or a reply. `noted`: see `_audited`."""
         client, usage = self.client, self.client.frontend.usage
         if isinstance(reply, NoReply):
             if isinstance(reply, ForMachine):
@@ -385,14 +408,16 @@ class Dispatcher(msgspec.Struct, eq=False):
             self.slots.append(reply)
 
     def _take_for_node(self, spec: Command, argv: list[bytes]) -> None:
-        """Collect the command of a cluster client."""
+        """Collect the command of a cluster client, which expects this member to act as a node of Redis Cluster."""
         client = self.client
         shard = covered_shard(client, spec, argv)
         if not is_served_by_replica(client, spec, argv):
             self._take_for_machine(spec, argv, shard)
             return
+
+        # This follower must not redirect the command. A request is redirected as a whole, so the command goes alone.
         self.is_over = True
-        if self.position:  # a request is redirected as a whole
+        if self.position:
             return
         self.may_redirect = False
         if spec.key_specs and not is_keyless_script(argv):
@@ -447,8 +472,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         return client.frontend.commands.never_publishing.issuperset(map(_name_of, following))
 
     def _audited(self, spec: Command, argv: list[bytes]) -> AuditedCommand | None:
-        """Return what notes the outcome of a command, if the audit trail shows it. The commands of a transaction are
-        noted when they are sent."""
+        """Return the callback that records the outcome of a command, or None if the audit trail omits the command. The
+        commands of a transaction are recorded when EXEC sends them."""
         client = self.client
         if spec.name == "exec":
             for queued in self._queued:
@@ -467,7 +492,7 @@ class Dispatcher(msgspec.Struct, eq=False):
         return [] if transaction is None else transaction.queue
 
     def _show(self, spec: Command, argv: list[bytes]) -> None:
-        """Tell the parts that watch all commands."""
+        """Report a command to MONITOR and to the usage statistics."""
         client = self.client
         frontend = client.frontend
         if frontend.monitors.clients:
@@ -476,7 +501,7 @@ class Dispatcher(msgspec.Struct, eq=False):
             frontend.usage.on_request(client, argv)
 
     def _measure_reply(self, argv: list[bytes]) -> None:
-        """The next command for the machine brings the reply to `argv`."""
+        """Count the reply to the next command for the machine as that of `argv`, in the usage statistics."""
         usage = self.client.frontend.usage
         if usage.is_on:
             self.slots.measures[len(self.commands)] = partial(usage.on_reply, self.client, argv)
@@ -494,8 +519,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         return bool(self.commands) or self.client.subscriptions is not None
 
     def _hand_over(self, request: ForMachine) -> None:
-        """Add a request that a handler has made for the machine. Its arguments may be of earlier pipelines, so their
-        size is not counted yet."""
+        """Add a command that a handler has made for the machine, such as an EXEC. Its arguments may come from earlier
+        pipelines, so their size is not counted yet."""
         self.cost += request.cost
         self.added_bytes += sum(map(len, request.argv)) // BYTES_PER_COST * BYTES_PER_COST
         self.slots.translations[len(self.commands)] = request.translate
@@ -511,6 +536,8 @@ class Dispatcher(msgspec.Struct, eq=False):
         client.last_command = argv[0] if system else unwrap(argv)[0]
         if client.db:
             self.databases[len(self.commands)] = client.db
+
+        # Wrap the command with what the machine must know of its client: a script's permissions, and tracking.
         entry, account = argv, client.account
         if client.tracking is not None and not system:
             entry = client.signed(kind, argv)
@@ -520,6 +547,7 @@ class Dispatcher(msgspec.Struct, eq=False):
             self.added_bytes += len(account.limits) // BYTES_PER_COST * BYTES_PER_COST
         if client.tracking is not None and client.tracking.has_unwrapped_script:
             entry = self._returning_reads(client.tracking, entry)
+
         self.commands.append(entry)
         if kind < self.kind:
             self.kind = kind
@@ -559,8 +587,8 @@ def _is_web_request(spec: Command | None, argv: list[bytes]) -> bool:
 
 
 def web_answer(http: HttpSettings | None) -> bytes:
-    """Tell somebody with a browser or curl where to look. `http`: None for unauthenticated clients, who need no
-    addresses."""
+    """Return an HTTP response that tells a browser or curl where the dashboard is. `http`: None for unauthenticated
+    clients, who get no address."""
     where = f"at http://{join_address(http.host, http.port)}/" if http and http.port else "at the port of http.port"
     text = f"This port speaks the protocol of Redis. The dashboard and /metrics are {where}\n".encode()
     head = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%b"
@@ -568,7 +596,8 @@ def web_answer(http: HttpSettings | None) -> bytes:
 
 
 def _lag_ms_of(client: ClientState, spec: Command, argv: list[bytes]) -> int | None:
-    """The MAXLAG of a dirty read. None: it has none, or its keys are not here. An ordinary read is never too old."""
+    """Return the MAXLAG of a dirty read. None: it has none, or its keys are not here. In the latter case it becomes a
+    linearizable read, which is never too old."""
     lag_ms = max_lag_ms(spec, argv)
     return lag_ms if lag_ms is not None and client.frontend.replica.keys.are_here(argv, client.db) else None
 

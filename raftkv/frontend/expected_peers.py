@@ -3,8 +3,6 @@
 A member of a further shard joins through the members of other shards, so those do not count.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

@@ -8,18 +8,16 @@ so the commands of all these clients go as one request::
     client 2: GET b, GET c  --+--> ClientBatch(GET a, GET b, GET c, GET d) --> Raft group --> its replies to each client
     client 3: GET d         -'
 
-During the pass, `ClientConnection.on_event` only notes the client. At the end of the pass, `FastPath.go_on` receives
+During the pass, `ClientConnection.on_event` only notes the client. At the end of the pass, `FastPath.resume` receives
 the data of all these clients, parses the commands and sorts them by kind. WATCHes and whole transactions have batches
 of their own (`transaction_batch.py`), and so has PUBLISH. A blocking command joins a batch if it needs a first try, and
-otherwise blocks at once (`first_try.py`). PING and ECHO join any batch (`pings.py`). Anything else takes the usual way,
+otherwise blocks at once (`first_try.py`). PING and ECHO join any batch (`pings.py`). Anything else takes the slow path,
 through `connection.py`.
 
 The clients of a batch share the RESP version in which another member would encode their replies, and whether reads may
 go to another member (READONLY). So there are four `FastPath` objects, one for each combination. Each user with
 restrictions has four more.
 """
-
-from __future__ import annotations
 
 from collections.abc import Mapping
 from operator import attrgetter
@@ -52,16 +50,16 @@ from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_parse import whole_commands
 
 RECEIVE_BYTES: Final = 16 * 1024
-"""The most that is received from a client at a time, until it has sent this much at once."""
+"""The most that one call receives from a client. The slow path raises a client's limit when it is reached."""
 
 COST_MAX: Final = 1000
-"""A command of a higher cost goes alone, so that other clients need not wait for it."""
+"""Commands of a higher cost take the slow path, so that the other clients of a batch need not wait for them."""
 
 LOCAL_COST: Final = 20
 """The cost of publishing a message, or of blocking a client. Copies for subscribers have their own limit."""
 
 WATCHED_BYTES_TOGETHER_MAX: Final = 4096
-"""An EXEC contains the watched keys. A client whose keys take more room goes alone."""
+"""A client whose watched keys are larger takes the slow path, because its EXEC contains these keys."""
 
 _WATCH_NAMES: Final = (b"WATCH", b"watch")
 _MULTI_NAMES: Final = (b"MULTI", b"multi")
@@ -110,10 +108,11 @@ class FastPath:
 
         self.clients: list[FastPathClient] = []
         """Clients whose data have arrived: nearly always one whole command. The connection that adds the first client
-        also asks the event loop to call `go_on`."""
+        also asks the event loop to call `resume`."""
 
-    def go_on(self) -> None:
-        """Execute what the pass has brought. Hot: the loop is everything that is done for each client."""
+    def resume(self) -> None:
+        """Receive, batch and submit the commands of all clients of this pass. The loop runs for nearly every request,
+        so the ordinary case is written out in it."""
         clients, self.clients = self.clients, []
         frontend = self._frontend
         if (routing := frontend.replica.groups.routing) is not None:
@@ -122,8 +121,11 @@ class FastPath:
         short_kinds, batches = frontend.commands.short_kinds, self._batches
         self._cost_left = PIPELINE_COST_MAX
         received_bytes = reads = 0
+
         requests = receive_each([*map(_end_of, clients)], RECEIVE_BYTES)
         for client, request in zip(clients, requests):  # noqa: B905 (a keyword makes the call slow)
+            # The slow path handles socket errors, the end of input, and incomplete or unusual commands. It also gets
+            # everything while a part, such as MONITOR, has to see each command.
             if (
                 not request
                 or frontend.watching
@@ -131,6 +133,8 @@ class FastPath:
             ):
                 client.on_request(request)
                 continue
+
+            # The ordinary case: short commands that the user may certainly send.
             size_bytes = len(request)
             kind = lowest_kind(commands, short_kinds)
             if kind is not None and (rights is None or rights.all_pass(commands)):
@@ -141,29 +145,31 @@ class FastPath:
             elif not self._add_other(client, commands, size_bytes):
                 client.on_request(request)
                 continue
+
             client.last_command = commands[-1][0]
             received_bytes += size_bytes
             reads += 1
             if self._is_full:
                 self._submit()
+
         frontend.stats.reads += reads
         frontend.stats.traffic.received_bytes += received_bytes
         self._submit()
 
     def _of_one_group(self, clients: list[FastPathClient], groups: Mapping[int, int]) -> list[FastPathClient]:
-        """A batch goes to one group. Execute the commands for all groups but one, and return the clients of this one.
-        `groups`: database -> its group. Batches for spread databases are divided later, by their keys."""
+        """Execute the commands for all groups but one, and return the clients of that one, because a batch goes to one
+        group. `groups`: database -> its group. Batches for sharded databases are divided later, by their keys."""
         first, *others = dict.fromkeys(map(groups.get, map(_database_of, clients)))
         for group in others:
             self.clients = [client for client in clients if groups[client.db] == group]
-            self.go_on()
+            self.resume()
         return [client for client in clients if groups[client.db] == first] if others else clients
 
     def _begin_batch(self, kind: int) -> ClientBatch:
         batch = self._batches[kind] = ClientBatch(self._frontend.event_loop, self._resp3, self._readonly)
         return batch
 
-    # ---- commands that need a closer look. Each method returns False if they have to take the usual way
+    # ---- commands that need a closer look. Each method returns False if they have to take the slow path
 
     def _add_other(self, client: FastPathClient, commands: list[list[bytes]], size_bytes: int) -> bool:
         name = commands[0][0]
@@ -186,7 +192,7 @@ class FastPath:
         prepared = prepare(client, commands, COST_MAX)
         if prepared is None or not self._spend(prepared.cost):
             return False
-        if prepared.added_bytes and may_be_for_node(self._frontend, commands):  # the envelope would hide it later
+        if prepared.added_bytes and may_be_for_node(self._frontend, commands):  # an envelope would hide them later
             return False
         self._join_batch(prepared.kind, client, prepared.commands, size_bytes + prepared.added_bytes, prepared.cost)
         return True
@@ -201,6 +207,7 @@ class FastPath:
         return True
 
     def _add_blocking(self, client: FastPathClient, argv: list[bytes], size_bytes: int) -> bool:
+        """Add a command that may wait for a key, such as BLPOP, or block its client at once (`first_try.py`)."""
         frontend = self._frontend
         spec = frontend.commands[argv[0]]
         if not is_allowed(client, argv):
@@ -225,23 +232,24 @@ class FastPath:
 
     def _add_watch(self, client: FastPathClient, commands: list[list[bytes]]) -> bool:
         frontend, argv = self._frontend, commands[0]
-        if len(commands) > 1 or not is_allowed(client, argv) or _watches_much(client):
+        if len(commands) > 1 or not is_allowed(client, argv) or (client.watched and _watches_much(client)):
             return False
         if is_cluster(frontend) and may_be_redirected(client, [watch_command(argv[1:])]):
             return False
         request = frontend.commands[argv[0]].handler(client, argv)
-        if not isinstance(request, ForMachine):  # the usual way can repeat it
+        if not isinstance(request, ForMachine):  # the slow path can execute the WATCH again
             return False
         frontend.stats.commands += 1
         self._add_request(client, request, 1)
         return True
 
     def _add_transaction(self, client: FastPathClient, commands: list[list[bytes]]) -> bool:
+        """Add a pipeline from MULTI to EXEC, as one command for the machine."""
         rest, messages = split_messages(client, commands)
         queued = whole_transaction(client, rest, COST_MAX)
         if queued is None:
             return False
-        if _watches_much(client) or (client.watched and has_failed_watch(client)) or not self._spend(queued.cost):
+        if (client.watched and (_watches_much(client) or has_failed_watch(client))) or not self._spend(queued.cost):
             return False
         self._multis.append(commands[0])
         self._frontend.stats.commands += len(commands) + len(queued.commands) + len(messages)  # queued, and executed
@@ -254,7 +262,8 @@ class FastPath:
     # ---- batches in
 
     def _spend(self, cost: int) -> bool:
-        """Charge this pass, if it has room. Ten thousand clients may have sent one long command each."""
+        """Charge `cost` to this pass, and return False if too little is left. Without this limit, ten thousand clients
+        with one long command each would all be batched in one pass."""
         if cost > self._cost_left:
             return False
         self._cost_left -= cost
@@ -302,13 +311,14 @@ class FastPath:
                 routing.submit_to(route, _request_of(kind, part))
 
     def _submit_commands(self) -> None:
-        """Have the commands executed, those that write first."""
+        """Execute or submit the batches of plain commands, writes first."""
         frontend, by_kind = self._frontend, sorted(self._batches.items())
         self._batches.clear()
         if is_cluster(frontend):
             by_kind = [(kind, part) for kind, batch in by_kind for part in self._without_node_commands(kind, batch)]
         if (routing := frontend.replica.groups.routing) is not None:
             by_kind = [(kind, part) for kind, batch in by_kind for part in self._by_group(kind, batch)]
+
         for kind, whole in by_kind:
             batch: ClientBatch | BatchWithoutPings = whole
             if (pings := split_pings(whole.commands)) is not None:
@@ -316,6 +326,9 @@ class FastPath:
                 batch = BatchWithoutPings.of(whole, pings)
             commands = batch.commands
             frontend.stats.commands += len(commands)
+
+            # This member answers pings, dirty reads and PUBLISH itself. All else goes to a Raft group, as do dirty
+            # reads of keys that are not here.
             if not commands:
                 batch.on_replies([], 0, 0)
             elif kind == DIRTY and (read := frontend.read_dirty(commands, batch.databases)) is not None:
@@ -333,10 +346,10 @@ class FastPath:
                     routing.submit_to(whole.destination, request)
 
     def _by_group(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:
-        """Divide a batch for a spread database. Clients that may get -MOVED are left out, and take the usual way."""
+        """Divide a batch for a sharded database among its groups. Clients that may get -MOVED take the slow path."""
         frontend = self._frontend
         routing, redirects = frontend.replica.groups.routing, redirects_to_groups(frontend)
-        if routing is None or kind == LOCAL or not (redirects or routing.placement.spread):
+        if routing is None or kind == LOCAL or not (redirects or routing.placement.sharded):
             return [batch]
         commands = commands_to_route(batch)
         if destinations := routing.destinations(commands, batch.databases, batch.counts):
@@ -345,6 +358,8 @@ class FastPath:
                 part.destination = destination
         else:
             parts = batch.divided(batch.group_of_each(routing.placement.routes_of(commands, batch.databases)))
+
+        # Only database 0 is redirected, and `databases` omits the commands for that one.
         for group, part in list(parts.items()) if redirects else ():
             if group != routing.number and len(part.databases) < len(part.commands):
                 part.commands = [*map(unwrap, part.commands)]  # the dispatcher adds the permissions again
@@ -352,7 +367,7 @@ class FastPath:
         return list(parts.values())
 
     def _without_node_commands(self, kind: int, batch: ClientBatch) -> list[ClientBatch]:
-        """Clients whose commands concern `cluster_node.py` are left out, and take the usual way."""
+        """Return the batch without the clients whose commands concern `cluster_node.py`. These take the slow path."""
         frontend = self._frontend
         if kind == LOCAL or not may_be_for_node(frontend, batch.commands):
             return [batch]
@@ -372,8 +387,7 @@ def _blocking_may_be_redirected(client: FastPathClient, spec: Command, argv: lis
 
 
 def _watches_much(client: FastPathClient) -> bool:
-    watched = client.watched
-    return bool(watched) and command_bytes([key for _, key in watched]) > WATCHED_BYTES_TOGETHER_MAX
+    return command_bytes([key for _, key in client.watched]) > WATCHED_BYTES_TOGETHER_MAX
 
 
 def _request_of(kind: Kind, batch: ClientBatch | BatchWithoutPings | TransactionBatch) -> Request:
@@ -384,6 +398,7 @@ def _request_of(kind: Kind, batch: ClientBatch | BatchWithoutPings | Transaction
 
 
 def _hand_back(batch: ClientBatch) -> None:
+    """Move the clients of a batch to the slow path, with their parsed commands."""
     for client, commands in zip(batch.clients, batch.shares(batch.commands), strict=True):
         if client in batch.first_tries:
             batch.first_tries[client].end()

@@ -12,8 +12,6 @@ The dispatcher submits a first try alone (`execute`). The fast path adds it to t
 leaves meanwhile, see `parts/blocking/first_tries.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

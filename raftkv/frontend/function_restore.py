@@ -6,8 +6,6 @@ time between the commands of other clients. The entry has the texts with these n
 members translate a library at its first call, as they do after a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -28,7 +26,7 @@ def is_long(spec: Command, argv: list[bytes]) -> bool:
 
 
 def execute(client: ClientState, _spec: Command, argv: list[bytes]) -> NoReply:
-    steps = client.frontend.replica.machine_view.preparing_restore(argv)
+    steps = client.frontend.replica.machine_info.preparing_restore(argv)
     client.frontend.event_loop.call_in_turn(_Restore(client, argv, steps))
     return client.answer_later()
 
@@ -38,7 +36,7 @@ class _Restore(InternalRequest):
         super().__init__(client, argv)
         self._steps = steps
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         frontend = self.client.frontend
         try:
             command = next(self._steps)

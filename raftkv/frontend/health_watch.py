@@ -3,8 +3,6 @@
 It logs each problem when it begins and when it ends. The metrics show the same problems.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftkv.client.status import read_status

@@ -4,8 +4,6 @@ One piece leaves in each pass of the event loop, so that other clients are serve
 the client has taken the last. So only one piece of the reply is copied at any time, however slow the client is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence, Sized
 from itertools import chain
 from typing import Final
@@ -42,7 +40,7 @@ class HugeReplySender(msgspec.Struct, eq=False):
     is_scheduled: bool = False
     charge: Charge | None = None
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Send the next piece, if the client has taken the last one. Called at the beginning, and by the event loop."""
         self.is_scheduled = False
         if self.connection.closed or self.connection.has_kept:

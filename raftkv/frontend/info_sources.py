@@ -1,7 +1,5 @@
 """What several sections of INFO need. It is collected at most once for a command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 
@@ -19,7 +17,7 @@ class InfoSources:
 
     @cached_property
     def _machine_sections(self) -> Mapping[str, dict[str, str]]:
-        return self.frontend.replica.machine_view.info_sections()
+        return self.frontend.replica.machine_info.info_sections()
 
     def of_machine(self, section: str) -> dict[str, str]:
         """The fields that the state machine adds to a section."""

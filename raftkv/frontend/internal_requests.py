@@ -3,8 +3,6 @@
 The connection does something itself when the machine has replied, before the client gets its answer.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from itertools import chain

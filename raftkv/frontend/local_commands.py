@@ -4,8 +4,6 @@ The connection's own commands are answered by the member that the client is conn
 group has a file in `handlers/`, which is found by itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 
@@ -26,10 +24,10 @@ def commands_of(replica: Replica, *, has_cluster: bool) -> Mapping[bytes, Comman
     """All commands that clients may send to a member: the group's, and the connection's own. A member without a cluster
     knows the same commands, but executes only those that need no data."""
     own = LOCAL_COMMANDS
-    table = {**replica.commands, **own}
+    table = {name: spec for name, spec in replica.commands.items() if not spec.is_private} | own
     for name in own.keys() & replica.commands.keys():
         table[name] = _joined(own[name], replica.commands[name])  # MEMORY
-    for name, spec in replica.machine_view.extensions.procedures.items():
+    for name, spec in replica.machine_info.extensions.procedures.items():
         table[name] = msgspec.structs.replace(spec, handler=procedures.start)
     return table if has_cluster else setup.without_cluster(table)
 

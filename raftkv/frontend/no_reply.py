@@ -1,8 +1,6 @@
 """What a handler of the connection's own commands returns if it has no reply: none will be sent, or it comes later
 (`ClientState.answer_when`, `ClientState.answer_later`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
@@ -20,7 +18,7 @@ class ForMachine(NoReply, eq=False):
     """Have the machine execute `argv` instead, in its place among the client's other commands.
 
     translate: makes the client's reply from the machine's reply, which may be encoded already.
-    cost: see `KeyView.cost_of`.
+    cost: see `KeyQueries.cost_of`.
     """
 
     kind: Kind

@@ -4,11 +4,9 @@ The command takes no log entry, so it needs no leader, and a member that lags ex
 checked only at the client's member. `handlers/all_clients.py` has the commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Encoded, Error, Reply
@@ -20,23 +18,20 @@ from raftkv.redis.extensions.views.interface import Steps
 from raftkv.wire.peer import PeerCall
 from raftkv.wire.resp_values import error_in, value_of
 
-CLIENT_CALLS_SINCE: Final = 12
-"""The first protocol version with the `PeerCall.purpose` "clients"."""
-
 
 class OtherMembers:
     """The members that have to execute one command, too. In redirect mode there are none, as in Redis Cluster.
 
     answers: the replies so far.
+    errors: the replies that are errors.
     silent: the members without an answer, which may have executed the command.
-    old: the members whose release does not know such calls.
     """
 
     def __init__(self, client: ClientState, argv: list[bytes], *, are_needed: bool = True) -> None:
         """Send `argv`. Raises Refused in a transaction, which cannot wait, so call this before changing anything."""
         self.answers: list[Any] = []
+        self.errors: list[Error] = []
         self.silent: list[int] = []
-        self.old: list[int] = []
         self._client, self._argv = client, argv
         self._resume: Callable[[None], None] | None = None
         frontend = client.frontend
@@ -46,17 +41,15 @@ class OtherMembers:
             raise Refused(MUST_NOT_WAIT)
         self.awaited = len(members)
         for member in sorted(members):
-            link = frontend.links.get(member)
-            if link is not None and link.protocol < CLIENT_CALLS_SINCE:
-                self.old.append(member)
-                self.awaited -= 1
-            else:
-                call = PeerCall("clients", [argv], client.account.name, 0, resp3=False)
-                peers.call(member, call, partial(self._on_reply, member))
+            call = PeerCall("clients", [argv], client.account.name, 0, resp3=False)
+            peers.call(member, call, partial(self._on_reply, member))
 
     def _on_reply(self, member: int, reply: Encoded | None) -> None:
-        if reply is None or error_in(reply) is not None:
+        if reply is None:
             self.silent.append(member)
+        elif (error := error_in(reply)) is not None:
+            self.silent.append(member)
+            self.errors.append(error)
         else:
             self.answers.append(value_of(reply))
         self.awaited -= 1
@@ -83,13 +76,11 @@ class OtherMembers:
 
     def failure(self, done: str) -> Error | None:
         """Return the error for a command that has not covered all members. `done`: what the others have done."""
-        reasons = {"did not answer": self.silent, "must be upgraded first": self.old}
-        missed = [f"{_named(members)} {reason}" for reason, members in reasons.items() if members]
-        if not missed:
+        if not self.silent:
             return None
         return Error(
-            f"ERR {done}, but {' and '.join(missed)}. The outcome there is unknown: send the command there, or repeat"
-            " it later"
+            f"ERR {done}, but {_named(self.silent)} did not answer. The outcome there is unknown: send the command"
+            " there, or repeat it later"
         )
 
 

@@ -4,10 +4,8 @@
 pass through no part. A part that has to see every command says so by `watch`, for as long as it has to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from raftkv.commands.replies import Reply
 from raftkv.runtime.member import Member
@@ -37,11 +35,10 @@ class PartClient(Protocol):
     def fail(self, error: Exception) -> None: ...
 
 
-C_contra = TypeVar("C_contra", contravariant=True)
 EventHandlers = Mapping[type, Callable[[Any], object]]
 
 
-class FrontendPart(Generic[C_contra]):
+class FrontendPart[C]:
     """A part overrides only the methods that it needs. Its type argument is what it has to know of a client."""
 
     def __init__(self, member: Member) -> None:
@@ -66,11 +63,11 @@ class FrontendPart(Generic[C_contra]):
     def on_settings(self) -> None:
         """Other settings or other users are in force."""
 
-    def on_reset(self, client: C_contra) -> None:
+    def on_reset(self, client: C) -> None:
         """The client has sent RESET."""
 
-    def on_closed(self, client: C_contra) -> None:
+    def on_closed(self, client: C) -> None:
         self.on_reset(client)
 
-    def adopt(self, client: C_contra, before: Self) -> None:
+    def adopt(self, client: C, before: Self) -> None:
         """Take over a client from the same part of the member's previous incarnation."""

@@ -1,7 +1,5 @@
 """Executes another member's `PeerCall`, and sends the reply in pieces. Procedures have the permissions of its user."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

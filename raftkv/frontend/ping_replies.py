@@ -1,7 +1,5 @@
 """Puts the replies to PING and ECHO (`pings.py`) between the machine's, for one pipeline or for a batch of clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import compress, count, islice
 

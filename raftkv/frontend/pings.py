@@ -11,19 +11,15 @@ A ping never reaches the log or another member, and succeeds even if the other c
 has another reply, and open transactions are `special`, so they use the dispatcher.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import compress
 from operator import itemgetter, not_
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from raftkv.commands.replies import Reply, Simple, wrong_arity
 from raftkv.compiled import has_compiled
-
-T = TypeVar("T")
 
 PING_NAMES: Final = frozenset({b"PING", b"ping", b"ECHO", b"echo"})
 PONG: Final = Simple("PONG")
@@ -51,7 +47,7 @@ def ping_reply(argv: list[bytes]) -> Reply:
 
 @has_compiled
 def split_pings(commands: list[list[bytes]]) -> Pings | None:
-    """Separate the pings from the other commands. None: there are no pings. Hot."""
+    """Separate the pings from the other commands. None: there are no pings."""
     if PING_NAMES.isdisjoint(map(_name_of, commands)):
         return None
     is_other = [argv[0] not in PING_NAMES for argv in commands]
@@ -60,7 +56,7 @@ def split_pings(commands: list[list[bytes]]) -> Pings | None:
 
 
 @has_compiled
-def merge_replies(is_other: list[bool], to_pings: Sequence[T], to_others: Sequence[T]) -> list[T]:
-    """Return all replies in the order of their commands. Hot."""
+def merge_replies[T](is_other: list[bool], to_pings: Sequence[T], to_others: Sequence[T]) -> list[T]:
+    """Return all replies in the order of their commands."""
     sources = iter(to_pings), iter(to_others)
     return [next(sources[each]) for each in is_other]

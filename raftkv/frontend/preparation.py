@@ -3,8 +3,6 @@
 This file never refuses a command. In case of doubt it returns None, and `access.py` finds the error.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -20,7 +18,10 @@ PERMISSIONS_BYTES_MAX: Final = 16 * 1024
 
 
 class PreparedCommands(msgspec.Struct, gc=False):
-    """commands: as they enter the log. kind: their `lowest_kind`. added_bytes: the size of their ACL rules."""
+    """Commands that have passed the checks of `prepare`.
+
+    commands: as they enter the log. kind: their `lowest_kind`. added_bytes: the size of their ACL rules.
+    """
 
     commands: list[list[bytes]]
     kind: int
@@ -40,22 +41,23 @@ def may_publish(client: ClientState, argv: list[bytes]) -> bool:
 
 
 def prepare(client: ClientState, commands: list[list[bytes]], cost_max: int) -> PreparedCommands | None:
-    """Check the arity, permissions and cost of an ordinary client's commands, and that none wants to block. Hot."""
+    """Check the arity, permissions and cost of an ordinary client's commands, and that none wants to block."""
     frontend, rights = client.frontend, client.account.rights
     table = frontend.commands
     kind = lowest_kind(commands, table.kinds_with_blocking)
     if kind is None:
         return None
-    prepared = PreparedCommands(commands, kind, 0)
+    cost = 0
     for argv in commands:
         if rights is not None and not rights.allows(argv, client.db):
             return None
         if argv[0] not in table.short_kinds:
             if argv[0] in table.blocking and wait_ms_of(client, table[argv[0]], argv) is not None:
                 return None
-            prepared.cost += frontend.replica.keys.cost_of(argv, client.db) or 0
-            if prepared.cost > cost_max:
+            cost += frontend.replica.keys.cost_of(argv, client.db) or 0
+            if cost > cost_max:
                 return None
+    prepared = PreparedCommands(commands, kind, cost)
     return prepared if rights is None else _with_permissions(client, prepared)
 
 

@@ -6,8 +6,6 @@ in slices, and is void once an indexed key changes. So a short transaction alway
 writes for more than a hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any, Final
@@ -48,15 +46,17 @@ def is_allowed(spec: Command) -> bool:
     return spec.kind in (READ, DIRTY) and not spec.is_system
 
 
-def refusal(client: ClientState, transaction: Transaction) -> Error | None:
+def refusal(client: ClientState, transaction: Transaction, *, has_conditions: bool) -> Error | None:
     specs = [spec for spec, _ in transaction.queue]
     if forbidden := next((spec for spec in specs if not is_allowed(spec)), None):
         reason = f"can only read data, so it cannot have {forbidden.name.upper()}"
     elif client.watched:
         reason = "cannot follow WATCH"
+    elif has_conditions:
+        reason = "cannot have conditions"
     elif client.tracking is not None and not all(map(is_procedure, specs)):
         reason = "cannot read keys while CLIENT TRACKING is on"
-    elif client.frontend.replica.groups.owner_of(client.db).is_spread:
+    elif client.frontend.replica.groups.owner_of(client.db).is_sharded:
         reason = "is not possible in a sharded database"
     else:
         return None
@@ -160,7 +160,7 @@ class TransactionRun(ProcedureRun):
 
     def _execute_all(self) -> Steps[Reply]:
         """The machine's commands go first, while the attempt holds the event loop."""
-        procedures = self._replica.machine_view.extensions.procedures
+        procedures = self._replica.machine_info.extensions.procedures
         of_machine = iter(self._read_together([argv for argv in self._commands if argv[0].lower() not in procedures]))
         replies: list[Reply] = []
         with self.memory.budget.reservation() as reserve:
@@ -206,5 +206,5 @@ class TransactionRun(ProcedureRun):
         return replies[0]
 
     def _version(self) -> object:
-        views = self._replica.machine_view.extensions.views
+        views = self._replica.machine_info.extensions.views
         return self._replica.applied if views is None else views.version(self.database)

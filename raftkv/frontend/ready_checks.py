@@ -4,8 +4,6 @@ ioredis sends INFO as its ready check. ioBroker opens a connection, awaits that 
 listens for the new connection's event "ready". If INFO overtakes the commit, ioBroker never starts.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, Protocol
 

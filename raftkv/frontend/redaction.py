@@ -1,7 +1,5 @@
 """Hides the secrets in a command before SLOWLOG or MONITOR show it: passwords, their hashes, and session numbers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Closing the connection would not help, because a client may reconnect and send the script again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.replies import Error

@@ -3,8 +3,6 @@
 The script may run on another member, so it gets the wrapper WITHREADS, which returns these keys with its reply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The leader of a group is the master of its shard, and the other members are its 
 knows what their leaders have announced.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,7 +17,9 @@ DATABASE: Final = 0
 
 @dataclass(frozen=True, slots=True)
 class Shard:
-    """nodes: the members whose client address is known, the leader first. size: how many members there are.
+    """One group, as clients of Redis Cluster see it.
+
+    nodes: the members whose client address is known, the leader first. size: how many members there are.
     leader_id: None if clients cannot be sent to a leader.
     epoch: rises with each election of the group, and whenever slots move.
     """

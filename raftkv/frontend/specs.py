@@ -4,8 +4,6 @@ A handler is a function (client, argv) -> reply. The number of arguments is chec
 commands are refused in a transaction: they ask other members, and a transaction waits for nobody.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
@@ -25,7 +23,7 @@ class LocalSpecs(Specs):
 
 
 def timeout_ms_in(arg: bytes) -> int:
-    """Raises Refused."""
+    """Parse a timeout in milliseconds. Raises Refused."""
     timeout_ms = integer(arg, Error("ERR timeout is not an integer or out of range"))
     if timeout_ms < 0:
         raise Refused(Error("ERR timeout is negative"))

@@ -1,7 +1,5 @@
 """The table of all commands that the clients of a member may send. `local_commands.py` collects its specs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raftkv.acl.rules import added_categories, rule_finder
@@ -31,12 +29,13 @@ class CommandTable(dict[bytes, Command]):
         self.categories = (*CATEGORIES, *added)
         self.find_for_rule = rule_finder(commands, added)
         self.bytes_max = command_bytes_max(member.settings)
-        machine = member.replica.machine_view
+        machine = member.replica.machine_info
         self.kinds_with_blocking = {
             name: (abs(spec.arity) if spec.kind is DIRTY else spec.arity, int(spec.kind))
             for name, spec in commands.items()
             if (name in PING_NAMES or (spec.kind is not LOCAL and name in machine.commands))
-            and spec.name not in ("function", "script")  # see `function_restore.py` and `script_debugging.py`
+            # See `function_restore.py`, `parts/bitmap_restores.py` and `script_debugging.py`.
+            and spec.name not in ("function", "restore", "script")
             and not (member.audit is not None and is_audited(spec))
         }
         """The index for the hot loops: name -> (arity, kind), for the commands that need no dispatcher. A dirty read
@@ -98,8 +97,8 @@ class CommandTable(dict[bytes, Command]):
 
 @has_compiled
 def lowest_kind(commands: list[list[bytes]], specs: dict[bytes, tuple[int, int]]) -> int | None:
-    """Return the lowest kind of `commands`, which decides how they are executed together. None: at least one of them
-    is not in `specs` (`CommandTable.kinds`), or has a wrong number of arguments. Hot."""
+    """Return the lowest kind of `commands`, which decides how they are executed together. None: at least one of them is
+    not in `specs` (`CommandTable.kinds`), or has a wrong number of arguments."""
     find = specs.get
     lowest = int(LOCAL)
     for argv in commands:

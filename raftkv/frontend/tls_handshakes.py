@@ -11,8 +11,6 @@ many as clients. A new one ends the oldest. Each has `HANDSHAKE_MS_MAX`. While t
 long as it works, so that the other processes of this machine get their turn.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl
@@ -65,7 +63,7 @@ class Newcomer:
     def waited_ms(self) -> int:
         return clock.now_ms() - self.since_ms
 
-    def go_on(self) -> int:
+    def advance(self) -> int:
         """Do the next part of the handshake. Returns what `TlsSocket.shake_hands` returns. Raises OSError, and
         SpeaksPlain for a client without TLS."""
         if self.tls is None:
@@ -86,7 +84,9 @@ class SpeaksPlain(Exception):
 
 
 class TlsHandshakes:
-    """on_done: gets each client whose handshake is done. Called in the event loop, like `on_failed`.
+    """The handshake thread and its queues.
+
+    on_done: gets each client whose handshake is done. Called in the event loop, like `on_failed`.
 
     on_failed: gets each other client with the reason, and closes its socket.
     """
@@ -168,7 +168,7 @@ class TlsHandshakes:
                     if not self._take_new(now_ms):
                         return
                 elif fd in self._in_progress:  # a new client may have needed its place just now
-                    self._go_on(self._in_progress[fd])
+                    self._advance(self._in_progress[fd])
             self._end_late(now_ms)
             worked_ms = clock.computed_ms() - rested_ms
             if worked_ms >= REST_MS_MIN:
@@ -184,7 +184,7 @@ class TlsHandshakes:
                 self._in_progress[newcomer.sock.fileno()] = newcomer
                 self._poller.register(newcomer.sock.fileno(), ARRIVED)
                 if newcomer.received:
-                    self._go_on(newcomer)
+                    self._advance(newcomer)
                 if len(self._in_progress) > self._in_progress_max:
                     self._end(
                         next(iter(self._in_progress.values())), TimeoutError(None, "newer clients needed its place")
@@ -192,9 +192,9 @@ class TlsHandshakes:
             return False
         return True
 
-    def _go_on(self, newcomer: Newcomer) -> None:
+    def _advance(self, newcomer: Newcomer) -> None:
         try:
-            event = newcomer.go_on()
+            event = newcomer.advance()
         except Exception as error:  # an exception costs one client
             self._end(newcomer, error)
         else:

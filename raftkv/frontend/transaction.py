@@ -11,10 +11,8 @@ own ones, and puts their replies between the machine's. `procedure_transactions.
 For a machine without `has_transactions`, raftkv unwraps the internal EXEC (`machine/transactions.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
-from itertools import accumulate, chain, islice, repeat
+from itertools import accumulate, chain, islice
 from operator import itemgetter
 from typing import Final
 
@@ -40,11 +38,10 @@ from raftkv.frontend.parts.pubsub.scripted import as_script
 from raftkv.frontend.parts.pubsub.subscriptions import NAME_BYTES_MAX
 from raftkv.frontend.preparation import PreparedCommands, prepare
 from raftkv.frontend.procedures import is_procedure
-from raftkv.machine.envelope import Envelope, decode_envelope, unwrap
+from raftkv.machine.envelope import as_provisional, decode_envelope, unwrap
 from raftkv.machine.internal_commands import WATCH, WatchStamp, exec_command, keeping_watches, watch_command
 from raftkv.machine.provisional_watches import LocalWatch
 from raftkv.redis.engine.limits import TRANSACTION_COST_MAX
-from raftkv.redis.engine.versions import SUBSCRIBER_COUNTS_SINCE
 from raftkv.wire.limits import command_bytes
 from raftkv.wire.resp_encode import encode
 from raftkv.wire.resp_interleave import interleave
@@ -93,7 +90,7 @@ def _limit_refusal(frontend: Frontend, transaction: Transaction, size_bytes: int
     # As in Redis, nothing is queued above maxmemory. At the automatic limit, the leader judges the whole transaction,
     # so that workers can drain their queues. It also does for a custom machine, whose commands may all be exempt.
     replica = frontend.replica
-    if replica.memory_is_full and frontend.settings.redis.memory_bytes_max and replica.machine_view.has_transactions:
+    if replica.memory_is_full and frontend.settings.redis.memory_bytes_max and replica.machine_info.has_transactions:
         return OUT_OF_MEMORY
     if len(transaction.queue) >= frontend.settings.client.transaction_commands_max:
         return TOO_MANY
@@ -108,13 +105,13 @@ def up_to_exec(commands: list[list[bytes]], start: int) -> list[list[bytes]]:
     """Return the commands from the MULTI at `start` to its EXEC. If that is not found, return only the MULTI."""
     try:
         return commands[start : commands.index(_ENDS[commands[start][0]], start) + 1]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return [commands[start]]
 
 
 def whole_transaction(client: ClientState, commands: list[list[bytes]], cost_max: int) -> PreparedCommands | None:
     """Check a transaction that has come as a whole, as most libraries send it: MULTI, commands for the machine, and
-    EXEC. Returns the commands between the two. None: they must be looked at one by one. Hot.
+    EXEC. Returns the commands between the two. None: they must be looked at one by one.
 
     The client must not be `special`, and no part may be watching all commands.
     """
@@ -135,12 +132,12 @@ def whole_transaction(client: ClientState, commands: list[list[bytes]], cost_max
 
 
 def exec_request(client: ClientState, queued: PreparedCommands) -> ForMachine:
-    """Make the request for a `whole_transaction`. It takes over the client's watches. Hot."""
+    """Make the request for a `whole_transaction`. It takes over the client's watches."""
     kind, commands = KINDS[queued.kind], queued.commands
     databases = dict.fromkeys(range(len(commands)), client.db) if client.db else {}
     if not client.watched:
         return ForMachine(kind, exec_command(commands, databases, []), _exec_reply, queued.cost)
-    watches = _take_watches(client, kind)
+    watches = _take_watches(client, kind, [])
     client.exec_watches, client.local_watches = client.local_watches, []
     return ForMachine(watches.kind, exec_command(commands, databases, watches.stamps), watches.on_reply, queued.cost)
 
@@ -155,19 +152,21 @@ def watch(client: ClientState, keys: list[bytes]) -> ForMachine:
     database = client.db
     for key in keys:
         watched[database, key] = None
-    argv = Envelope(watch_command(keys), is_provisional=client.frontend.watch_recovery.covers(database, keys)).encode()
+    argv = watch_command(keys)
+    if client.frontend.watch_recovery.covers(database, keys):
+        argv = as_provisional(argv)
 
     def note(reply: Reply) -> Reply:
         stamps = value_of(reply)
-        if isinstance(stamps, int) and stamps < 0:  # see PROVISIONAL
-            stamps = -stamps
-            if watched is client.watched:
-                _watch_locally(client, database, keys, stamps)
-        if not isinstance(stamps, int | list):
+        if isinstance(stamps, int):
+            if stamps < 0 and watched is client.watched:  # see PROVISIONAL
+                _watch_locally(client, database, keys, -stamps)
+            stamps = [abs(stamps)] * len(keys)
+        elif not isinstance(stamps, list):
             if isinstance(reply, Failure) and reply.reason is Reason.REDIRECTED:  # Redis Cluster watches nothing either
                 _forget_unstamped(watched, database, keys)
             return reply
-        for key, stamp in zip(keys, stamps if isinstance(stamps, list) else repeat(stamps), strict=False):
+        for key, stamp in zip(keys, stamps):  # noqa: B905 (a keyword makes the call slow)
             if watched is client.watched and watched.get((database, key)) is None:
                 watched[database, key] = stamp
             else:
@@ -224,7 +223,7 @@ class _ExecWatches(msgspec.Struct, gc=False):
         return keeping_watches(self.watched) if self.are_kept else self.watched
 
     def release(self, reply: Reply) -> None:
-        """`reply`: the machine's, or the failure."""
+        """Release the watches if EXEC has kept them, or was not executed. `reply`: the machine's, or the failure."""
         if self.are_kept or _was_not_executed(reply):
             self.client.frontend.ended_watches.release(self.watched)
 
@@ -233,14 +232,14 @@ class _ExecWatches(msgspec.Struct, gc=False):
         return _exec_reply(reply)
 
 
-def _take_watches(client: ClientState, kind: Kind) -> _ExecWatches:
-    """`kind`: that of the queued commands."""
+def _take_watches(client: ClientState, kind: Kind, conditions: list[WatchStamp]) -> _ExecWatches:
+    """Take over the client's watches for its EXEC. `kind`: that of the queued commands."""
     watched = client.take_watches()
     is_provisional = bool(client.local_watches)
     if is_provisional:
         kind = WRITE  # a read could precede the entry that logs the watches
     ended = client.frontend.ended_watches
-    are_kept = bool(watched) and ended.should_release(kind, watched, may_be_repeated=is_provisional)
+    are_kept = bool(watched) and ended.should_release(kind, watched + conditions, may_be_repeated=is_provisional)
     return _ExecWatches(client, kind, watched, are_kept)
 
 
@@ -311,8 +310,8 @@ def _for_own_shard(
     return argv if routing.placement.route_of(argv, client.db) == routing.number else None
 
 
-def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
-    """Execute the queued commands."""
+def execute(client: ClientState, transaction: Transaction, conditions: list[WatchStamp]) -> Reply | NoReply:
+    """Execute the queued commands, if the `conditions` of EXEC hold."""
     frontend = client.frontend
     if transaction.own_commands and _compares_too_much(frontend, transaction):
         client.end_transaction()
@@ -321,19 +320,19 @@ def execute(client: ClientState, transaction: Transaction) -> Reply | NoReply:
     if transaction.own_commands:
         _move_messages_into_machine(frontend, transaction)
     if transaction.own_commands and any(is_procedure(spec) for spec, _ in transaction.queue):
-        refusal = procedure_transactions.refusal(client, transaction)
+        refusal = procedure_transactions.refusal(client, transaction, has_conditions=bool(conditions))
         client.end_transaction()
         return procedure_transactions.execute(client, transaction) if refusal is None else exec_abort(refusal)
     kind, commands, databases, cost = _plan(client, transaction)
-    watches = _take_watches(client, kind)
-    if not commands and not watches.watched:
+    watches = _take_watches(client, kind, conditions)
+    stamps = watches.stamps + conditions
+    if not commands and not stamps:
         replies: list[Reply] = []
         for spec, argv in transaction.queue:  # HELLO changes the protocol of its reply and of the later ones
             reply = _own_reply(client, spec, argv)
             replies.append(Encoded(encode(reply, client.resp3)))
         client.end_transaction()
         return replies
-    stamps = watches.stamps
     limited = list(map(client.account.limited, commands))
     if is_for_replica := _is_for_replica(client, transaction):
         envelopes = map(decode_envelope, limited)
@@ -358,7 +357,7 @@ def _move_messages_into_machine(frontend: Frontend, transaction: Transaction) ->
     """The connection publishes after the machine's commands, and so after the messages of scripts. To keep its place, a
     message before a script becomes a script, too."""
     queue, script_spec = transaction.queue, frontend.commands.get(b"eval")
-    if script_spec is None or frontend.replica.machine_view.version < SUBSCRIBER_COUNTS_SINCE:
+    if script_spec is None:
         return
     last = max((at for at, (spec, _) in enumerate(queue) if spec.name in ("eval", "evalsha", "fcall")), default=0)
     for at, (spec, argv) in enumerate(queue[:last]):
@@ -442,6 +441,7 @@ class TransactionRequest(InternalRequest):
         """The client has left, but its writes are executed. So subscribers must get its messages."""
         messages = [argv for _, argv in self._transaction.queue if argv[0].lower() in CHANNEL_KINDS]
         publish_each(self.client.frontend, messages)
+        self.client.finish(b"")  # CLIENT PAUSE may wait for it
 
     def _answer_without_array(self, reply: Reply) -> None:
         if error_in(reply) == REPLY_TOO_LARGE:  # the machine has executed its part

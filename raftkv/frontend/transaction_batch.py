@@ -10,8 +10,6 @@ Only success is handled here. After an error or an aborted EXEC, and if the requ
 it continues as if the dispatcher had submitted its command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 
@@ -33,7 +31,9 @@ def _replies_before(count: int) -> Encoded:
 
 
 class TransactionBatch(SharedBatch, eq=False):
-    """requests, first_replies: for each client, its command and the replies that precede the reply to it.
+    """A batch with one WATCH or one whole transaction of each client.
+
+    requests, first_replies: for each client, its command and the replies that precede the reply to it.
     local_watches: position -> the provisional watches of that EXEC.
     detached: position -> the responder of a detached client.
     """
@@ -44,7 +44,7 @@ class TransactionBatch(SharedBatch, eq=False):
     detached: dict[int, Responder] = {}
 
     def add_request(self, client: FastPathClient, request: ForMachine, sent_count: int) -> None:
-        """Add the internal command for the `sent_count` commands of one more client. Hot."""
+        """Add the internal command for the `sent_count` commands of one more client."""
         if client.exec_watches:
             self.local_watches[len(self.clients)] = client.exec_watches
             client.exec_watches = []
@@ -74,11 +74,11 @@ class TransactionBatch(SharedBatch, eq=False):
         """Nothing can be prepared, because translating a reply releases watches."""
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        """Hot."""
+        """Answer the clients together. One that is detached, or whose command has failed, is answered by itself."""
         succeeded = ClientBatch(self.event_loop, self.resp3, self.readonly)
         shown: list[Reply] = []
         for position, reply in enumerate(replies[start:stop]):
-            if position in self.detached or not _is_success(reply):
+            if position in self.detached or (not isinstance(reply, (list, int)) and _is_failure(reply)):
                 self._detach(position).on_replies([reply], 0, 1)
                 continue
             client = self.clients[position]
@@ -115,5 +115,5 @@ class TransactionBatch(SharedBatch, eq=False):
         return client.frontend.watch_recovery.responder_for(alone, self.local_watches[position])
 
 
-def _is_success(reply: Reply) -> bool:
-    return isinstance(reply, (list, int)) or not (is_null(reply) or error_in(reply) is not None)
+def _is_failure(reply: Reply) -> bool:
+    return is_null(reply) or error_in(reply) is not None

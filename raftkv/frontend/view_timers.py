@@ -3,8 +3,6 @@
 They run one after another, because concurrent changes of a catalog would make each other start again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftkv.frontend.frontend import Frontend

@@ -1,19 +1,20 @@
 """Sorts the members' reports by group, and finds each group's leader, its missing members and its load."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.health.outbox import OutboxUsage
 from raftkv.health.report import KnownGroup, MemberReport, Resources
-from raftkv.settings import FIRST_GROUP
 
 
 class Load(msgspec.Struct, frozen=True):
-    """commands_per_s: what the group's members execute, wherever the clients are connected.
-    cpu_percent: of one core, at the busiest member."""
+    """The keys, memory and traffic of one group.
+
+    commands_per_s: what the group's members execute, wherever the clients are connected.
+    cpu_percent: of one core, at the busiest member.
+    """
 
     keys: int
     keys_expiring: int
@@ -25,7 +26,10 @@ class Load(msgspec.Struct, frozen=True):
 
 
 class Group(msgspec.Struct, frozen=True):
-    """name: for messages. reports: of its members, the best informed first. down: the members that do not answer."""
+    """One group, as the members' reports describe it.
+
+    name: for messages. reports: of its members, the best informed first. down: the members that do not answer.
+    """
 
     number: int
     name: str

@@ -1,7 +1,5 @@
 """What to say about members that answer nobody, because they are running a long script."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """How full the outbox of durable effects is, and which limits would give it room."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -15,7 +13,7 @@ would change its kind so often that it never raised an alert."""
 
 
 class OutboxUsage(msgspec.Struct, frozen=True):
-    """full_age_s: the time since it was last at a limit. None: it never was."""
+    """The size of the outbox, and its limits. full_age_s: the time since it was last at a limit. None: it never was."""
 
     count: int
     count_max: int

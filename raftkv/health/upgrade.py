@@ -1,17 +1,17 @@
 """Where an upgrade stands in the whole cluster, for `raftkv status`, the dashboard and the metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.health.groups import Group
-from raftkv.settings import FIRST_GROUP
 
 
 class UpgradeStatus(msgspec.Struct, frozen=True):
-    """pending: versions that some member has loaded, and none has activated.
+    """The progress of an upgrade.
+
+    pending: versions that some member has loaded, and none has activated.
     activating: versions that are finalized, but not yet active on every member.
     held_by: the members with cluster.upgrade = manual.
     can_roll_back: whether members can return to software without the pending versions. None: unknown.

@@ -11,8 +11,6 @@ The commands have the form in which clients send them. Lines such as ``#TS:17000
 server was killed, the last command may be incomplete. Redis leaves it out, and so does raftkv.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator
@@ -25,14 +23,13 @@ from raftkv.errors import InvalidRequest
 from raftkv.import_export.applying import ImportWriter
 from raftkv.import_export.rdb_file import RdbFile
 from raftkv.import_export.registry import REGISTRY
-from raftkv.import_export.source_file import map_file
+from raftkv.import_export.source_file import end_of_command, map_file
 from raftkv.redis.types.registry import Registry
 from raftkv.storage import text_files
 from raftkv.wire.inline import split_arguments
 
 PIECE_BYTES: Final = 256 * 1024
-_LINE_BYTES_MAX: Final = 32
-_ARRAY, _STRING, _NOTE = b"*$#"
+_ARRAY, _NOTE = b"*#"
 _EXAMPLES_MAX: Final = 3
 _ADDRESS: Final = re.compile(r"localhost|[0-9.]+|(\[[0-9A-Fa-f:]+\]|[\w.-]+):[0-9]+")
 _PART_OF_A_SET: Final = re.compile(r".*\.[0-9]+\.incr\.aof")
@@ -41,7 +38,7 @@ _PART_OF_A_SET: Final = re.compile(r".*\.[0-9]+\.incr\.aof")
 class AppendOnlyFiles(NamedTuple):
     """What the files have.
 
-    size_bytes: their size together.
+    size_bytes: their size together, without the compression of a whole file.
     copy: all data of one moment, or None.
     commands: the files with the commands since then, as (path, byte at which they begin).
     left_bytes: the size of an incomplete command at the end.
@@ -124,7 +121,7 @@ def check(paths: list[Path], on_bytes: Callable[[int], object], registry: Regist
     of bytes that were read since the last call."""
     copy: RdbFile | None = None
     commands: list[tuple[str, int]] = []
-    left_bytes = 0
+    left_bytes, size_bytes = 0, sum(map(os.path.getsize, paths))
     for path in map(str, paths):
         if left_bytes:
             raise InvalidRequest(f"{commands[-1][0]} is damaged or incomplete: its last command is cut off")
@@ -135,6 +132,7 @@ def check(paths: list[Path], on_bytes: Callable[[int], object], registry: Regist
             if data[0] not in (_ARRAY, _NOTE) and not commands and copy is None:
                 copy = RdbFile(path, registry)
                 begin = copy.verify(on_bytes)
+                size_bytes += 0 if copy.frame_end is None else copy.size_bytes - begin
                 # People also join a plain copy and commands with `cat`. Then only the name tells what the file is.
                 if not (copy.newer or ".aof" in Path(path).name.lower()) or begin == len(data):
                     continue
@@ -143,7 +141,7 @@ def check(paths: list[Path], on_bytes: Callable[[int], object], registry: Regist
                 on_bytes(end - start)
             commands.append((path, begin))
             left_bytes = len(data) - end
-    return AppendOnlyFiles(sum(map(os.path.getsize, paths)), copy, commands, left_bytes)
+    return AppendOnlyFiles(size_bytes, copy, commands, left_bytes)
 
 
 def _whole_commands(path: str, data: bytes, at: int) -> Iterator[tuple[int, int]]:
@@ -152,7 +150,7 @@ def _whole_commands(path: str, data: bytes, at: int) -> Iterator[tuple[int, int]
     try:
         while at < len(data):
             is_note = data[at] == _NOTE
-            end = data.find(b"\n", at) + 1 if is_note else _end_of_command(data, at)
+            end = data.find(b"\n", at) + 1 if is_note else end_of_command(data, at)
             if not end:
                 break
             if is_note or end - start > PIECE_BYTES:
@@ -165,24 +163,3 @@ def _whole_commands(path: str, data: bytes, at: int) -> Iterator[tuple[int, int]
             " removes everything behind it"
         ) from error
     yield start, at
-
-
-def _end_of_command(data: bytes, at: int) -> int:
-    """Return where the command at `at` ends. 0: it is incomplete. Raises ValueError."""
-    count, at = _number(data, at, _ARRAY)
-    while count and at:
-        length, at = _number(data, at, _STRING)
-        if at:
-            at += length + 2
-        count -= 1
-    return at if at <= len(data) else 0
-
-
-def _number(data: bytes, at: int, mark: int) -> tuple[int, int]:
-    """Read a line such as *3 or $5. Return the number, and where the next line begins. 0: the data ends before."""
-    end = data.find(b"\r\n", at, at + _LINE_BYTES_MAX)
-    if end < 0 and len(data) < at + _LINE_BYTES_MAX:
-        return 0, 0
-    if end < 0 or data[at] != mark or not data[at + 1 : end].isdigit():
-        raise ValueError
-    return int(data[at + 1 : end]), end + 2

@@ -10,12 +10,11 @@ Newer servers have commands that the cluster refuses. The names of their keys ar
 told at the end. If a command reads such a key, its other keys become wrong, too.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 import hiredis
@@ -26,10 +25,16 @@ from raftkv.commands.keys import keys_of
 from raftkv.errors import CommandError, InvalidRequest, NotDone
 from raftkv.import_export.bulk import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX
 from raftkv.import_export.carrier import STATE_KEY, Carrier, ImportCommand, Position, ask_in
-from raftkv.import_export.deadlines import WAKE_FIELDS_SCRIPT, WAKE_SCRIPT, Sleep, with_sleeping_deadlines
+from raftkv.import_export.deadlines import (
+    WAKE_FIELDS_SCRIPT,
+    WAKE_MEMBERS_SCRIPT,
+    WAKE_SCRIPT,
+    Sleep,
+    with_sleeping_deadlines,
+)
 from raftkv.import_export.direct import WakeKeys
 from raftkv.import_export.layout import databases_named, is_out_of_reach
-from raftkv.import_export.loading import INDEXES, Loader, Report
+from raftkv.import_export.loading import INDEXES, Loader, Report, delete_half
 from raftkv.import_export.newer_commands import as_known
 from raftkv.import_export.overlap import send_overlapped
 from raftkv.import_export.own_keys import STATE, STREAM, find_stream, own_keys, spared, streams_in_doubt
@@ -52,7 +57,7 @@ _WAKE_KEYS: Final = 1000
 
 _WAKE_HASHES: Final = 50
 _WAKE_FIELDS: Final = 200
-"""So many hashes are looked at together, and about so many fields of each."""
+"""So many hashes or sets are looked at together, and about so many fields of each."""
 
 _NOT_FOR_US: Final = frozenset({b"PING", b"PUBLISH", b"SPUBLISH", b"SELECT", b"REPLCONF"})
 """Commands that change no data. Subscribers of the cluster get no messages from the source."""
@@ -78,7 +83,7 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
     `replace`, and NotDone."""
     state = await carrier.open()
     if state is not None and state.position.source == source:
-        return state.position
+        return await delete_half(carrier, state.position)
     if not replace:
         if state is not None and state.position.source:
             raise InvalidRequest(
@@ -91,6 +96,13 @@ async def position_to_apply(carrier: Carrier, source: str, *, replace: bool) -> 
                 " --replace, all data of the cluster are replaced"
             )
     return Position(source=source)
+
+
+_EXPIRING: Final = {
+    "hash": ("HSCAN", 2, "HPEXPIRETIME", "FIELDS", WAKE_FIELDS_SCRIPT),
+    "set": ("SSCAN", 1, "SPEXPIRETIME", "MEMBERS", WAKE_MEMBERS_SCRIPT),
+}
+"""Type -> its scan, the items that each member has there, the read of deadlines, its keyword, and the script."""
 
 
 class _CommandBatch(NamedTuple):
@@ -227,7 +239,9 @@ class ImportWriter:
         """SWAPDB would move our own key, too. Raises InvalidRequest if the cluster cannot follow."""
         layout, (first, second) = self._carrier.layout, databases_named(0, args)
         if (home := layout.home_of(first)) != layout.home_of(second):
-            raise _cannot_go_on(f"the source has swapped the databases {first} and {second}, which are or were apart")
+            raise _cannot_continue(
+                f"the source has swapped the databases {first} and {second}, which are or were apart"
+            )
         if home in (first, second):
             self._pending.append(ImportCommand(home, [b"DEL", STATE_KEY], before))
 
@@ -270,7 +284,7 @@ class ImportWriter:
             if isinstance(outcome, CommandError):
                 # A script may have missed keys that it does not name, so they cannot be copied again.
                 if is_out_of_reach(outcome) and command.args[0].upper() not in (b"MOVE", b"COPY"):
-                    raise _cannot_go_on(f"the cluster has {_reason(command.args, outcome)}")
+                    raise _cannot_continue(f"the cluster has {_reason(command.args, outcome)}")
                 self._note_wrong(again, _keys(command.args), _reason(command.args, outcome))
             elif again and (keys := _keys(command.args, read_from=again)):
                 self._note_wrong(again, keys, _NOT_AGAIN)
@@ -283,7 +297,7 @@ class ImportWriter:
         self._position = position
 
     async def _store(self, position: Position) -> None:
-        """Only store the position."""
+        """Store the position in the cluster, without changing other data."""
         await self._carrier.carry([ImportCommand(0, [b"EXISTS", STATE_KEY], position)])
 
     async def finish(self) -> None:
@@ -308,7 +322,9 @@ class ImportWriter:
             else:
                 await self._scan(number, self._wake_keys, "COUNT", _WAKE_KEYS)
         for found in re.findall(r"^db(\d+):.*subexpiry=[1-9]", keyspace, re.MULTILINE):
-            await self._scan(int(found), self._wake_fields, "COUNT", _WAKE_HASHES, "TYPE", "hash")
+            for type_name in _EXPIRING:
+                wake = partial(self._wake_fields, type_name)
+                await self._scan(int(found), wake, "COUNT", _WAKE_HASHES, "TYPE", type_name)
 
     async def _scan(
         self, database: int, wake: Callable[[int, list[bytes]], Awaitable[None]], *options: str | int
@@ -328,22 +344,21 @@ class ImportWriter:
         runs = (sleeping[start : start + step] for start in range(0, len(sleeping), step))
         await self._correct(database, [[b"EVAL", WAKE_SCRIPT, b"%d" % len(run), *run] for run in runs])
 
-    async def _wake_fields(self, database: int, keys: list[bytes]) -> None:
+    async def _wake_fields(self, type_name: str, database: int, keys: list[bytes]) -> None:
+        scan, step, question, keyword, script = _EXPIRING[type_name]
         cursors = dict.fromkeys(keys, b"0")
         while cursors:
-            scans = [("HSCAN", key, cursor, "COUNT", _WAKE_FIELDS) for key, cursor in cursors.items()]
+            scans = [(scan, key, cursor, "COUNT", _WAKE_FIELDS) for key, cursor in cursors.items()]
             pages = dict(zip(cursors, await ask_in(self._carrier, database, scans), strict=True))
             cursors = {key: cursor for key, (cursor, _) in pages.items() if cursor != b"0"}
-            named = {key: args[::2] for key, (_, args) in pages.items() if args}
-            questions: list[Command] = [
-                ("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in named.items()
-            ]
+            named = {key: args[::step] for key, (_, args) in pages.items() if args}
+            questions: list[Command] = [(question, key, keyword, len(fields), *fields) for key, fields in named.items()]
             found = zip(
                 named,
-                map(self._sleeping, named.values(), await ask_in(self._carrier, database, questions)),
+                map(self._sleeping, named.values(), await ask_in(self._carrier, database, questions), strict=False),
                 strict=True,
             )
-            scripts = [[b"EVAL", WAKE_FIELDS_SCRIPT, b"1", key, *sleeping] for key, sleeping in found if sleeping]
+            scripts = [[b"EVAL", script, b"1", key, *sleeping] for key, sleeping in found if sleeping]
             await self._correct(database, scripts)
 
     async def _correct(self, database: int, scripts: list[list[bytes]]) -> None:
@@ -359,7 +374,7 @@ def _with_again(position: Position, again: tuple[bytes, ...]) -> Position:
     return msgspec.structs.replace(position, again=again)
 
 
-def _cannot_go_on(problem: str) -> InvalidRequest:
+def _cannot_continue(problem: str) -> InvalidRequest:
     return InvalidRequest(
         f"{problem}. So the cluster has other data than the source, and the import cannot go on. Delete the data of the"
         " cluster with FLUSHALL. Then import a new copy, or first move each database to one shard"

@@ -9,8 +9,6 @@ whose reply says what is wrong. This covers existing keys, damaged values, missi
 and lost replies.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -59,7 +57,7 @@ class KeyBatch:
         self._bytes = 0
 
     def add(self, name: bytes, args: Arguments) -> bool:
-        """Return whether the batch is full. Hot."""
+        """Add a key's command. Return whether the batch is full."""
         self.names.append(name)
         self.commands.append(args)
         self._bytes += len(name) + len(args[self._value_index])
@@ -77,7 +75,10 @@ class KeyBatch:
         return self._bytes >= BATCH_BYTES_MAX or len(self.names) >= self._commands_max
 
     def bulk_command(self) -> Arguments | None:
-        """None: there are few keys, or a huge value could bring a script to its limits."""
+        """Return one command that creates all keys of the batch.
+
+        None: there are few keys, or a huge value could bring a script to its limits.
+        """
         commands = self.commands
         if len(commands) < _KEYS_MIN or self._bytes > _BULK_BYTES_MAX:
             return None
@@ -115,7 +116,7 @@ class BatchSender:
         return failures
 
     async def _send_bulk(self, batch: KeyBatch) -> Outcome:
-        """None: no bulk command was executed."""
+        """Try to create the batch's keys with one command. None: no bulk command was executed."""
         args = batch.bulk_command()
         if args is None or not await self._may_use(args[0], batch.database):
             return None
@@ -129,7 +130,7 @@ class BatchSender:
     async def _may_use(self, name: bytes, database: int) -> bool:
         if self._replace and self._carrier.stream != b"":
             return False  # after a lost reply, the change stream would get the keys twice
-        if name != b"MSET" and database in self._carrier.layout.spread:
+        if name != b"MSET" and database in self._carrier.layout.sharded:
             return False  # across shards, the command would run on copies of its keys
         if self._usable is None:
             self._usable = await self._ask_usable()

@@ -22,8 +22,6 @@ If databases have moved apart, their transaction is refused, and each becomes a 
 transaction (`_carry_alone`). They may be executed twice.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from itertools import groupby, islice, takewhile
@@ -49,13 +47,13 @@ _TOO_MUCH: Final = ("ERR the transaction is too large", "ERR the transaction has
 """A command gets these errors although it would fit into a smaller transaction."""
 
 _DELETED_KEYS: Final = 500
-"""A spread database is emptied by about so many keys of each group at a time."""
+"""A sharded database is emptied by about so many keys of each group at a time."""
 
 
 class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     """How far an import is.
 
-    half: database and name of a key that has only a part of its value yet.
+    half: database and temporary name of a key that has only a part of its value yet.
     source: the running Redis that is being followed, or empty.
     history, offset, database: where we are in its commands (`following.py`). While its keys are loaded, `history` is
         empty.
@@ -140,7 +138,8 @@ class Carrier:
 
     @property
     def direct(self) -> DirectAccess | None:
-        """None also with a stream of changes, which would miss the keys."""
+        """The direct access to a private member, if any. None also with a stream of changes, which would miss the
+        keys."""
         return self.private if self.stream == b"" else None
 
     async def open(self) -> State | None:
@@ -208,7 +207,7 @@ class Carrier:
 
     async def carry(self, batch: Sequence[ImportCommand]) -> list[Outcome]:
         """Execute commands, and return the outcome of each. Raises NotDone if the cluster takes no commands, and
-        InvalidRequest if another import has begun, or if a spread database cannot take a command."""
+        InvalidRequest if another import has begun, or if a sharded database cannot take a command."""
         if not batch:
             return []
         await self._check_databases({command.database for command in batch})
@@ -244,7 +243,8 @@ class Carrier:
         return outcomes
 
     def _home_of(self, command: ImportCommand) -> int | None:
-        """None: in a transaction, SCRIPT would reach only one group."""
+        """Return the home of the transaction that may carry `command`. None for SCRIPT with several groups: in a
+        transaction, it would reach only one."""
         is_for_all = self.layout.firsts and command.args[0].upper() == b"SCRIPT"
         return None if is_for_all else self.layout.home_of(command.database)
 
@@ -294,7 +294,7 @@ class Carrier:
         return outcome
 
     async def _empty(self, database: int) -> list[Outcome]:
-        """Empty a spread database by transactions. FLUSHDB would lose the state, and could come late."""
+        """Empty a sharded database by transactions. FLUSHDB would lose the state, and could come late."""
         cursor = b"0"
         while True:
             [(cursor, keys)] = await ask_in(self, database, [("SCAN", cursor, "COUNT", _DELETED_KEYS)])
@@ -433,7 +433,7 @@ def _check_right(reply: object) -> None:
         name = STATE_KEY.decode()
         raise InvalidRequest(
             f"{reply}. The user must be able to watch, read, set and delete the key {name}, in which raftkv notes how"
-            f" far it has written. The rule for this key is ~{name}"
+            f" far it has written. The rule for its keys is ~*{name}*"
         )
 
 

@@ -13,8 +13,6 @@ one that sleeps, and a field can have no later one. So `Sleep` remembers the day
 not do, because the date of a deadline moves a little when the cluster has no leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, cast
@@ -23,10 +21,11 @@ from raftkv.commands.numbers import parse_integer
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.rdb import Malformed
 from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
-from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES
+from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, EXPIRING_SETS
 from raftkv.redis.registry import BUILT_IN
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
-from raftkv.redis.types.hash.expiring_rdb import CUT_DEADLINES, with_other_deadlines
+from raftkv.redis.types.expiring import DATE_MS_MAX, Expiring
+from raftkv.redis.types.expiring_rdb import with_other_deadlines
+from raftkv.redis.types.hash.expiring_rdb import CUT_DEADLINES
 
 SLEEP_MS: Final = 1 << 45
 """Twice this is the first date that a field cannot have."""
@@ -55,6 +54,9 @@ for _, field in ipairs(ARGV) do
 end
 """ % (_SLEEPING.start, _SLEEPING.stop, SLEEP_MS)
 """The same for some fields of one hash."""
+
+WAKE_MEMBERS_SCRIPT: Final = WAKE_FIELDS_SCRIPT.replace(b"'HP", b"'SP").replace(b"'FIELDS'", b"'MEMBERS'")
+"""The same for some members of one set."""
 
 _EXPIRE: Final = {b"EXPIRE": (1000, True), b"PEXPIRE": (1, True), b"EXPIREAT": (1000, False), b"PEXPIREAT": (1, False)}
 _SETEX: Final = {b"SETEX": 1000, b"PSETEX": 1}
@@ -115,11 +117,11 @@ def with_sleeping_deadlines(args: list[bytes], date_ms: int, sleep: Sleep) -> li
     asleep = sleep.field_asleep if name[:1] == b"H" else sleep.asleep
     if name in _EXPIRE and len(args) > 2:
         return [b"PEXPIREAT", args[1], _moved(args[2], _EXPIRE[name], date_ms, asleep), *args[3:]]
-    if name[:1] == b"H" and name[1:] in _EXPIRE and len(args) > 2:
-        return [b"HPEXPIREAT", args[1], _moved(args[2], _EXPIRE[name[1:]], date_ms, asleep), *args[3:]]
+    if name[:1] in (b"H", b"S") and name[1:] in _EXPIRE and len(args) > 2:
+        return [name[:1] + b"PEXPIREAT", args[1], _moved(args[2], _EXPIRE[name[1:]], date_ms, asleep), *args[3:]]
     if name in _SETEX and len(args) == 4:
         return [b"SET", args[1], args[3], b"PXAT", _moved(args[2], (_SETEX[name], True), date_ms, asleep)]
-    if name in (b"SET", b"GETEX", b"HSETEX", b"HGETEX"):
+    if name in (b"SET", b"GETEX", b"HSETEX", b"HGETEX", b"SADDEX"):
         for place in _places_of_options(name, args):
             option = args[place].upper()
             if option in _OPTIONS:
@@ -139,7 +141,7 @@ def _places_of_options(name: bytes, args: list[bytes]) -> Iterator[int]:
     """Yield where an option with a time may be. A field may have the name of such an option."""
     place = 3 if name == b"SET" else 2
     while place < len(args) - 1:
-        if args[place].upper() == b"FIELDS":
+        if args[place].upper() == (b"MEMBERS" if name == b"SADDEX" else b"FIELDS"):
             place += 2 + max(0, parse_integer(args[place + 1]) or 0) * (2 if name == b"HSETEX" else 1)
         else:
             yield place
@@ -147,9 +149,9 @@ def _places_of_options(name: bytes, args: list[bytes]) -> Iterator[int]:
 
 
 def _with_sleeping_fields(payload: bytes, sleep: Sleep) -> bytes:
-    if payload and payload[0] in EXPIRING_HASHES:
+    if payload and payload[0] in (*EXPIRING_HASHES, *EXPIRING_SETS):
         with suppress(Malformed, WrongFooter):  # the cluster refuses the command
-            value = cast(ExpiringHash, value_of(BUILT_IN, payload, Thresholds()))
+            value = cast(Expiring, value_of(BUILT_IN, payload, Thresholds()))
             with_other_deadlines(value, sleep.asleep)
             return payload_of(BUILT_IN, value)
     return payload

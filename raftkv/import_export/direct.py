@@ -8,8 +8,6 @@ The importer decodes each value with the reader of RESTORE, and sends the pieces
 refused here. A value that is large, unusual or malformed goes through the log, where it gets its error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
@@ -29,7 +27,7 @@ from raftkv.redis.rdb import Malformed, type_numbers
 from raftkv.redis.rdb.fields import FieldReader, string_at
 from raftkv.redis.rdb.payload import read_value
 from raftkv.redis.types.codec import ValueChunk
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.expiring import Expiring
 from raftkv.redis.types.hash.rdb import pieces_of_listpack
 from raftkv.redis.types.stream.value import Stream
 
@@ -46,7 +44,7 @@ class ValueReader:
     """Decodes the small values of a file. thresholds: those of the member."""
 
     def __init__(self, file: RdbFile, thresholds: Thresholds) -> None:
-        self._data, self._registry, self._thresholds = file.data, file.registry, thresholds
+        self._registry, self._thresholds = file.registry, thresholds
         unconverted = {number for number, form in file.registry.rdb_forms.items() if form.convert is None}
         # A module's value needs an active extension.
         self._type_numbers = unconverted - {type_numbers.MODULE}
@@ -56,15 +54,16 @@ class ValueReader:
         }
         """The types for `RdbFile.take_run`, which are the most frequent ones -> its argument `decode`."""
 
-    def content_of(self, key: Key) -> Content | None:
-        """Return None if the key has to go through the log. Hot."""
+    def content_of(self, data: bytes, key: Key) -> Content | None:
+        """Decode a small key's value for direct storage. Return None if the key has to go through the log. `data`: the
+        bytes that have its value."""
         number, start = key.value.type_number, key.value.start
         if number not in self._type_numbers or len(key.name) + key.value.plain_bytes > PART_BYTES:
             return None
         try:
             if number == type_numbers.STRING:
-                return string_at(self._data, start)[0]
-            value = read_value(self._registry, number, FieldReader(self._data, at=start), self._thresholds)
+                return string_at(data, start)[0]
+            value = read_value(self._registry, number, FieldReader(data, at=start), self._thresholds)
         except Malformed:
             return None
         assert isinstance(value, Collection)
@@ -125,7 +124,8 @@ class StoreKeys(msgspec.Struct, tag=True):
         return self.size_bytes >= BATCH_BYTES_MAX or len(self.names) >= BATCH_KEYS_MAX
 
     def execute(self, keyspace: Keyspace) -> list[bytes]:
-        """Return the name of each key that was left out because it exists, or comes again in this batch. Hot."""
+        """Store the keys. Return the name of each key that was left out because it exists, or comes again in this
+        batch."""
         database, shift_ms = keyspace.databases[self.database], -keyspace.date_ahead_ms
         join = keyspace.registry.type_named(self.type_name).codec.join
         places = {name: at for at, name in enumerate(self.names) if self.replace or name not in database.values}
@@ -135,7 +135,7 @@ class StoreKeys(msgspec.Struct, tag=True):
                 values[name] = content
             else:
                 value = values[name] = join(None, ValueChunk(content, 0, is_last=True), shift_ms)
-                if type(value) is ExpiringHash:
+                if isinstance(value, Expiring):
                     value.convert_deadlines(lambda each: keyspace.deadline_at(each - shift_ms))
         dated = ((self.names[at], at, date_ms) for at, date_ms in self.deadlines_ms.items())
         deadlines = {name: min(keyspace.deadline_at(ms), INT64_MAX) for name, at, ms in dated if places.get(name) == at}

@@ -1,20 +1,21 @@
 """Write a backup as an RDB file, which a Redis 7.0 or newer can load.
 
-Only if fields of hashes have deadlines does the file depend on the server: Redis and Valkey have their own forms.
+The file depends on the server only if fields of hashes have deadlines, for which Redis and Valkey have their own forms,
+or if a stream has a string of a length on which servers disagree (`redis/rdb/listpack.py`). Deadlines of the members of
+sets need Redis 8.12, and so do protected keys.
 
 The backup is read slice by slice, so the memory for one slice is enough. The value of a large key is spread over many
 slices, but its record in an RDB file begins with the number of its members. So it is first collected in a temporary
 file (`_PendingValue`). Only types without a `ChunkEncoder`, such as JSON documents, are put together in memory.
 """
 
-from __future__ import annotations
-
 import tempfile
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from io import BytesIO
 from itertools import compress
-from typing import IO, Any, Final
+from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
@@ -22,7 +23,7 @@ from raftkv.commands.numbers import INT64_MAX
 from raftkv.errors import InvalidRequest, StorageCorrupt
 from raftkv.import_export.carrier import STATE_KEY
 from raftkv.import_export.own_keys import left_by_import
-from raftkv.import_export.rdb_file import CATALOG_MARK, EXPORT_MARK, RdbCatalog
+from raftkv.import_export.rdb_file import CATALOG_MARK, EXPORT_MARK, NO_EVICT, RdbCatalog
 from raftkv.import_export.registry import REGISTRY
 from raftkv.redis.engine.deadlines import date_of
 from raftkv.redis.machine import RedisMachine
@@ -30,7 +31,9 @@ from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.exporting import ChunkEncoder, ExportTarget, TargetServer
 from raftkv.redis.rdb.fields import FieldWriter, encoded_length, encoded_string
+from raftkv.redis.rdb.listpack import LengthForm
 from raftkv.redis.snapshot import (
+    ProtectedKeys,
     Record,
     Scripts,
     ShortStrings,
@@ -40,9 +43,11 @@ from raftkv.redis.snapshot import (
     records_in,
 )
 from raftkv.redis.types.data_type import DataType
-from raftkv.redis.types.hash.expiring import FIRST_PIECES
+from raftkv.redis.types.hash.expiring import FIRST_PIECES, ExpiringHash
 from raftkv.redis.types.hash.record import HASH
 from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.set.expiring import FIRST_PIECE, ExpiringSet
+from raftkv.redis.types.set.record import SET
 from raftkv.replica.snapshots.slices import MACHINE
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotMeta
@@ -50,6 +55,10 @@ from raftkv.storage.snapshot_format import SnapshotFile
 from raftkv.wording import counted
 
 _HEADERS: Final = {"redis": b"REDIS0012", "valkey": b"VALKEY080", "older": b"REDIS0010"}
+_HEADER_OF_REDIS_8_12: Final = b"REDIS0017"
+_FIRST_PIECES: Final = frozenset({*FIRST_PIECES.values(), FIRST_PIECE})
+_PIECES_PER_MEMBER: Final = {kind.type_name: kind.pieces_per_member for kind in (ExpiringHash, ExpiringSet)}
+_PROTECTED: Final = str(ProtectedKeys.__struct_config__.tag)
 _NEEDS: Final = {"redis": "Redis 7.4", "valkey": "Valkey 9"}
 
 AUXILIARY, LIBRARY, EXPIRES_MS, DATABASE, END = b"\xfa", b"\xf5", b"\xfc", b"\xfe", b"\xff"
@@ -68,6 +77,16 @@ IN_MEMORY_BYTES_MAX: Final = 8 << 20
 """A large value needs a temporary file from this size on."""
 
 
+class Exported(NamedTuple):
+    """The result of an export.
+
+    keys: how many the file has. is_safe: whether no value is known to crash a server that may load the file.
+    """
+
+    keys: int
+    is_safe: bool
+
+
 def export(
     backup: str,
     output: IO[bytes],
@@ -75,10 +94,11 @@ def export(
     *,
     only_functions: bool = False,
     server: TargetServer = "redis",
+    length_form: LengthForm | None = None,
     warn: Callable[[str], object] = lambda _: None,
     registry: Registry = REGISTRY,
-) -> int:
-    """Write the backup with this path as an RDB file. Return how many keys the file has.
+) -> Exported:
+    """Write the backup with this path as an RDB file. `length_form`: see `FieldWriter`.
 
     `on_bytes` is called with the number of bytes of the backup that were read since the last call. `warn` is told
     what is lost, or which servers cannot load the file. Raises InvalidRequest if the backup has no Redis data,
@@ -89,12 +109,16 @@ def export(
             raise InvalidRequest(
                 f"{backup} has the data of the machine {file.meta.machine!r}, and not of Redis commands"
             )
-        if server != "older" and (only_functions or not _has_field_deadlines(file)):
+        newer = set() if server == "older" or only_functions else _newer_data(file)
+        is_redis_8_12 = server == "redis" and not newer.isdisjoint((SET.name, _PROTECTED))
+        if HASH.name not in newer:
             server = "older"
         left_out, warning = left_by_import({} if only_functions else dict(_import_states(file)))
         if warning:
             warn(warning)
-        with closing(_RdbWriter(output, file.meta, server, left_out, registry, warn, on_bytes)) as writer:
+        with closing(
+            _RdbWriter(output, file.meta, server, is_redis_8_12, length_form, left_out, registry, warn, on_bytes)
+        ) as writer:
             for kind, data in file.slices():
                 on_bytes(len(data))
                 if kind == MACHINE:
@@ -108,14 +132,22 @@ def export(
         warn(f"the same holds for {counted(writer.warned_keys - WARNED_KEYS_MAX, 'more key')}")
     if writer.has_catalog:
         warn("only raftkv-server loads the index definitions of this file. Elsewhere, create the indexes again")
-    if writer.dated_fields and server == "older":
-        warn(f"{counted(writer.dated_fields, 'field')} of hashes will never expire: the file cannot say when")
-    elif server != "older":
+    if is_redis_8_12:
+        reason = "members of sets have times to live" if SET.name in newer else "keys are protected from eviction"
+        warn(f"{reason}, so the file needs Redis 8.12 or newer. For others, see raftkv export --for")
+    else:
+        if members := writer.dated[SET.name]:
+            warn(f"{counted(members, 'member')} of sets will never expire: the file cannot say when")
+        if writer.protected_keys:
+            warn(f"{counted(writer.protected_keys, 'key')} will lose the protection from eviction")
+    if (fields := writer.dated[HASH.name]) and server == "older":
+        warn(f"{counted(fields, 'field')} of hashes will never expire: the file cannot say when")
+    elif server != "older" and not is_redis_8_12:
         warn(
             f"fields of hashes have times to live, so the file needs {_NEEDS[server]} or newer. For others, see"
             " raftkv export --for"
         )
-    return keys
+    return Exported(keys, is_safe=not writer.warned_keys)
 
 
 def _import_states(file: SnapshotFile) -> Iterator[tuple[int, bytes]]:
@@ -128,16 +160,25 @@ def _import_states(file: SnapshotFile) -> Iterator[tuple[int, bytes]]:
                 yield record.database, b"".join(record.content)
 
 
-def _has_field_deadlines(file: SnapshotFile) -> bool:
-    """The header of the file depends on this, and cannot be changed afterwards. A large hash counts even if it has lost
-    all its deadlines."""
+def _newer_data(file: SnapshotFile) -> set[str]:
+    """Return the types in which a member has a deadline, and `_PROTECTED` if a key is protected. The header of the file
+    depends on this, and cannot be changed afterwards."""
+    found: set[str] = set()
+    continued: dict[tuple[int, bytes], int] = {}  # key -> how many of its pieces have been read
     for kind, data in file.slices():
-        if kind == MACHINE and any(piece in data for piece in FIRST_PIECES.values()):
-            for record in (each for each in records_in(data) if isinstance(each, ValuePieces)):
-                is_expiring = record.type_name == HASH.name and HASH.codec.has_times(record.content)
-                if is_expiring and (record.more or any(record.content[3::3])):
-                    return True
-    return False
+        if kind != MACHINE or not (continued or any(mark in data for mark in (*_FIRST_PIECES, _PROTECTED.encode()))):
+            continue
+        records = records_in(data)
+        if any(isinstance(each, ProtectedKeys) for each in records):
+            found.add(_PROTECTED)
+        for record in (each for each in records if isinstance(each, ValuePieces)):
+            width, before = _PIECES_PER_MEMBER.get(record.type_name), continued.pop((record.database, record.name), 0)
+            if width is not None and (before or not _FIRST_PIECES.isdisjoint(record.content[:1])):
+                if any(record.content[-before % width if before else width :: width]):  # a member's last piece
+                    found.add(record.type_name)
+                elif record.more:
+                    continued[record.database, record.name] = before + len(record.content)
+    return found
 
 
 class _RdbWriter:
@@ -148,23 +189,26 @@ class _RdbWriter:
         output: IO[bytes],
         meta: SnapshotMeta,
         server: TargetServer,
+        is_redis_8_12: bool,
+        length_form: LengthForm | None,
         left_out: set[tuple[int, bytes]],
         registry: Registry,
         warn: Callable[[str], object],
         on_bytes: Callable[[int], object],
     ) -> None:
         self.has_catalog = False
-        self.warned_keys = 0
-        self.dated_fields = 0
-        """How many fields had a deadline."""
+        self.warned_keys = self.protected_keys = 0
+        self.dated = Counter[str]()
+        """Type -> how many members had a deadline."""
 
-        self._registry, self._left_out = registry, left_out
+        self._registry, self._left_out, self._length_form = registry, left_out, length_form
         self._output, self._warn, self._on_bytes = output, warn, on_bytes
         self._date_ahead_ms = meta.taken_ms - meta.time_ms
-        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms, _TemporaryFile)
-        self._parts: list[bytes] = [_HEADERS[server]]
+        self._target = ExportTarget(server, meta.time_ms, self._date_ahead_ms, _TemporaryFile, is_redis_8_12)
+        self._parts: list[bytes] = [_HEADER_OF_REDIS_8_12 if is_redis_8_12 else _HEADERS[server]]
         self._size = self._checksum = 0
         self._database = -1
+        self._protected: set[tuple[int, bytes]] = set()
         self._keys = self._keys_left_out = 0
         self._keys_told: int | None = None
         self._pending: dict[tuple[int, bytes], _PendingValue] = {}
@@ -185,6 +229,10 @@ class _RdbWriter:
             self.has_catalog = True
             catalog = msgspec.msgpack.encode(RdbCatalog(record.database, record.entries))
             self._put(AUXILIARY + encoded_string(CATALOG_MARK) + encoded_string(catalog))
+        elif isinstance(record, ProtectedKeys):  # it comes before its keys
+            self.protected_keys += len(record.names)
+            if self._target.is_redis_8_12:
+                self._protected.update((record.database, name) for name in record.names)
         elif isinstance(record, SnapshotEnd):
             self._keys_told = record.keys
 
@@ -204,10 +252,13 @@ class _RdbWriter:
             pending.body.close()
 
     def _take_strings(self, record: ShortStrings) -> None:
-        """Hot: there is no Python call for a key without a TTL."""
+        """Write many short strings at once. For speed, there is no Python call for a key without a TTL."""
         heads = [_STRING] * len(record.names)
         for place, deadline_ms in record.deadlines_ms.items():
             heads[place] = self._encoded_deadline(deadline_ms) + _STRING
+        for place, name in enumerate(record.names) if self._protected else ():
+            if (record.database, name) in self._protected:
+                heads[place] = heads[place][:-1] + _BYTES[NO_EVICT] + _STRING
         names, texts = map(encoded_string, record.names), map(encoded_string, record.values)
         keys = list(map(b"".join, zip(heads, names, texts, strict=True)))
         if self._left_out:
@@ -241,19 +292,19 @@ class _RdbWriter:
                 self._put_encoded(record, data_type, complete.encoder, body)
 
     def _put_whole(self, last: ValuePieces, data_type: DataType, pieces: list[bytes]) -> None:
-        writer = FieldWriter(self._date_ahead_ms)
+        writer = FieldWriter(self._date_ahead_ms, length_form=self._length_form)
         type_number = data_type.rdb.export_pieces(writer, pieces, data_type.codec.decode)
         self._put_key(last, type_number, b"".join(writer.parts))
         if writer.warning:
             self._warn_of_key(last, data_type, writer.warning)
 
     def _put_encoded(self, last: ValuePieces, data_type: DataType, encoder: ChunkEncoder, body: IO[bytes]) -> None:
-        self.dated_fields += encoder.dated_fields
+        self.dated[data_type.name] += encoder.dated_fields
         if not encoder.count and not data_type.rdb.may_be_empty:
             self._keys_left_out += 1
             return
         self._put_key(last, encoder.type_number, b"")
-        writer = _FlushingWriter(self._date_ahead_ms, self._put)
+        writer = _FlushingWriter(self._date_ahead_ms, self._length_form, self._put)
         body.seek(0)
         encoder.write(writer, body)
         writer.flush()
@@ -267,11 +318,13 @@ class _RdbWriter:
             self._warn(f"the {data_type.name} {name} in database {last.database} {warning}")
 
     def _put_key(self, last: ValuePieces, type_number: int, value: bytes) -> None:
-        """Hot."""
+        """Write one key with its encoded value, after its database, deadline and protection from eviction."""
         if last.database != self._database:
             self._select(last.database)
         if last.deadline_ms is not None:
             self._put(self._encoded_deadline(last.deadline_ms))
+        if self._protected and (last.database, last.name) in self._protected:
+            self._put(_BYTES[NO_EVICT])
         self._put(_BYTES[type_number] + encoded_string(last.name) + value)
         self._keys += 1
 
@@ -300,8 +353,8 @@ class _RdbWriter:
 class _FlushingWriter(FieldWriter):
     """A writer that passes its bytes on to `put`, instead of collecting a whole value."""
 
-    def __init__(self, date_ahead_ms: int, put: Callable[[bytes], None]) -> None:
-        super().__init__(date_ahead_ms)
+    def __init__(self, date_ahead_ms: int, length_form: LengthForm | None, put: Callable[[bytes], None]) -> None:
+        super().__init__(date_ahead_ms, length_form=length_form)
         self._put = put
 
     def flush(self) -> None:

@@ -8,8 +8,6 @@ Otherwise it begins again.
 Keys with a wrong value are copied again at the end, when nobody writes to the source any more.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable

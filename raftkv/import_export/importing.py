@@ -1,7 +1,5 @@
 """Whole imports of files, from the first check of the cluster to the last write."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -34,7 +32,10 @@ async def import_rdb_files(
     *,
     may_keep: bool = False,
 ) -> Report:
-    """Without `replace`, a key that exists stays. That is a loss, unless it came from the same files, or `may_keep`."""
+    """Import the keys of RDB files into a cluster.
+
+    Without `replace`, a key that exists stays. That is a loss, unless it came from the same files, or `may_keep`.
+    """
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery, direct)
         state = await carrier.open()
@@ -93,7 +94,8 @@ async def import_append_only(
     warn: Callable[[str], None],
     direct: DirectAccess | None = None,
 ) -> tuple[Report, str]:
-    """Also return what to tell about the commands. An import that was interrupted begins anew."""
+    """Import append-only files. Return the report, and a sentence about the commands. An import that was interrupted
+    begins anew."""
     async with background_tasks() as nursery:
         carrier = Carrier([address], password, nursery, direct)
         await position_to_apply(carrier, source, replace=replace)

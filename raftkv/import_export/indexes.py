@@ -1,14 +1,19 @@
-"""Recreates the search indexes of a running Redis from FT.INFO. In RDB files, their definitions have a private form."""
+"""The search indexes that an import or a restore must not lose.
 
-from __future__ import annotations
+Those of a running Redis are recreated from FT.INFO, because their definitions have a private form in RDB files.
+"""
 
 from typing import Any, Final
+
+import msgspec
 
 from raftkv.errors import CommandError, InvalidRequest
 from raftkv.import_export.carrier import Carrier
 from raftkv.import_export.loading import INDEXES, Report
 from raftkv.import_export.source import CONNECTION_ERRORS, SourceAddress, has_synonyms, index_infos
+from raftkv.redis.engine.database import Database
 
+SEARCH_EXTENSION: Final = "search"
 SEARCH_INDEX: Final = "search index"
 SYNONYMS: Final = "synonyms of a search index, which raftkv does not support"
 NOT_REPORTED: Final = (
@@ -29,6 +34,25 @@ _OPTIONS: Final = {
 """Unsupported options are passed on, too, so that the index is refused instead of silently different."""
 
 _DEFAULT_FIELDS: Final = (b"__language", b"__score", b"__payload")
+
+
+class _Definition(msgspec.Struct):
+    """The fields of a stored index definition that matter here. Backups contain them, so their names never change."""
+
+    prefixes: tuple[bytes, ...] = (b"",)
+    idle_s: int = 0
+
+
+def covering_indexes(db: Database) -> set[bytes]:
+    """Return the names of the indexes whose prefixes match a key of the database, except the TEMPORARY ones."""
+    names = set()
+    for entry, encoded in db.catalog.of(SEARCH_EXTENSION).items():
+        kind, _, name = entry.partition(b":")
+        if kind == b"index":
+            definition = msgspec.msgpack.decode(encoded, type=_Definition)
+            if not definition.idle_s and any(key.startswith(definition.prefixes) for key in db.values):
+                names.add(name)
+    return names
 
 
 async def copy_indexes(source: SourceAddress, carrier: Carrier, report: Report) -> None:
@@ -59,7 +83,7 @@ async def _create(carrier: Carrier, name: bytes, info: list[Any]) -> str:
     """Return what went wrong, if anything. The import began with FLUSHALL, so an existing index is its own."""
     try:
         command = create_command(name, info)
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return "whose definition is incomplete in FT.INFO"
     try:
         await carrier.ask(command)
@@ -69,7 +93,7 @@ async def _create(carrier: Carrier, name: bytes, info: list[Any]) -> str:
 
 
 def create_command(name: bytes, reply: list[Any]) -> list[Any]:
-    """`reply`: that of FT.INFO, in RESP2."""
+    """Return the FT.CREATE command that recreates an index. `reply`: that of FT.INFO, in RESP2."""
     info = _as_dict(reply)
     definition = _as_dict(info[b"index_definition"])
     command = [b"FT.CREATE", name, *info[b"index_options"]]

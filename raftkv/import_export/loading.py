@@ -1,31 +1,31 @@
 """Load an RDB file into a cluster.
 
 Small keys travel in batches, each with keys of one type (`bulk.py`, or `direct.py` for a private member). A large one
-travels in parts, and the state of the import names it meanwhile. If the import is interrupted there, the next one
-deletes the half key first. All other keys are there whole, or not at all. So an interrupted import can simply be
-started again.
+is built in parts under a temporary name, and then renamed. So each key is there whole, or not at all, and an
+interrupted import can simply be repeated. That deletes the temporary key, which the state of the import names.
 """
-
-from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Container, Iterator
+from itertools import batched
 from typing import Final, NamedTuple
 
 import msgspec
 
 from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.refusals import NO_SUCH_KEY
 from raftkv.errors import CommandError
 from raftkv.import_export import values
 from raftkv.import_export.bulk import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BatchSender, KeyBatch
 from raftkv.import_export.carrier import STATE_KEY, Carrier, ImportCommand, Position
 from raftkv.import_export.direct import Content, GetThresholds, StoreCatalog, StoreKeys, ValueReader
 from raftkv.import_export.overlap import send_overlapped
-from raftkv.import_export.own_keys import STATE, STREAM, own_keys
+from raftkv.import_export.own_keys import STATE, STREAM, own_keys, temporary_name
 from raftkv.import_export.rdb_file import (
     WITHOUT_COPY,
     Key,
     RdbCatalog,
+    RdbCommand,
     RdbFile,
     RdbIndexes,
     RdbLibrary,
@@ -33,12 +33,15 @@ from raftkv.import_export.rdb_file import (
     Unknown,
 )
 from raftkv.redis.rdb import Malformed
-from raftkv.redis.rdb.importing import Arguments, DeadlineOf, Unfinished
+from raftkv.redis.rdb.importing import Arguments, DeadlineOf
 from raftkv.redis.rdb.type_numbers import STRING
 
 INDEXES: Final = (
     "definitions of search indexes, with their aliases and synonyms: create the indexes with FT.CREATE, or import from"
     " the running Redis"
+)
+COMMANDS: Final = (
+    "command that a replica of Valkey has received with its copy. Run BGSAVE there, and import the new file"
 )
 EXISTS: Final = "exists already"
 KEPT: Final = "exists already, perhaps with another value. To overwrite it, add --replace"
@@ -47,9 +50,6 @@ _NO_LOSS: Final = {EXISTS, EXPIRED, STREAM.title, STATE.title}
 """The last two are in the export of a cluster. They mean nothing to another cluster, or at another moment."""
 
 SAMPLES_MAX: Final = 3
-
-UNFINISHED_BYTES_MAX: Final = 32 * 1024 * 1024
-"""A transaction ends here even after an `Unfinished` command. Each member needs several times its size in memory."""
 
 
 class Report(msgspec.Struct):
@@ -128,6 +128,8 @@ class Loader:
         self._direct_batches: dict[str, StoreKeys] = {}
         self._direct_database = 0
         self._catalogs: list[RdbCatalog] = []
+        self._protected: set[tuple[int, bytes]] = set()
+        """(database, name) of the keys that are to be protected once they are created."""
 
     async def load(self, on_bytes: Callable[[int], object]) -> Report:
         """Load everything. `on_bytes` is called with the number of bytes that were done since the last call. Raises
@@ -176,7 +178,9 @@ class Loader:
         self._open_batches, self._direct_batches = {}, {}
         return batches
 
-    def _take_other(self, record: RdbLibrary | RdbScript | RdbCatalog | RdbIndexes | Unknown) -> KeyBatch | None:
+    def _take_other(
+        self, record: RdbLibrary | RdbScript | RdbCatalog | RdbIndexes | RdbCommand | Unknown
+    ) -> KeyBatch | None:
         if isinstance(record, RdbLibrary):
             options = [b"REPLACE"] if self._replace else []
             return self._add("function library", b"", 0, [b"FUNCTION", b"LOAD", *options, record.text])
@@ -187,12 +191,14 @@ class Loader:
             self.report.skip(f"{lost}. To get them, {WITHOUT_COPY}", record.name)
         elif isinstance(record, RdbCatalog):
             self._catalogs.append(record)
+        elif isinstance(record, RdbCommand):
+            self.report.skip(COMMANDS, b"")
         else:
             self.report.skip(INDEXES, b"")
         return None
 
     def _take_key(self, key: Key) -> _Work | None:
-        """Return what has become ready to be sent. Hot."""
+        """Import or skip one key. Return what has become ready to be sent."""
         deadline_ms = None if key.deadline_ms is None else self._deadline_of(key.deadline_ms)
         self.report.slots.add(slot := hash_slot(key.name))
         if slot not in self._slots:
@@ -212,13 +218,17 @@ class Loader:
         return None
 
     def _take_value(self, key: Key, deadline_ms: int | None) -> _Work | None:
-        """Raises Malformed. Hot."""
+        """Choose how a value travels: directly, in parts, or as one command. Raises Malformed."""
         data = self._file.data
+        if key.is_protected:
+            self._protected.add((key.database, key.name))
+        if key.value.lacks_template:
+            data, key = self._file.with_template(key)
         if key.member_deadlines:
             data, key = values.with_member_deadlines(self._registry, data, key)
         if key.value.loss:
             self.report.skip(key.value.loss, key.name)
-        elif self._direct_reader and (content := self._direct_reader.content_of(key)) is not None:
+        elif self._direct_reader and (content := self._direct_reader.content_of(data, key)) is not None:
             return self._add_directly(self._direct_reader, key, content, deadline_ms)
         if values.is_large(self._registry, key.value):
             return _LargeKey(data, key, deadline_ms)
@@ -228,7 +238,7 @@ class Loader:
         return None
 
     def _add(self, type_name: str, name: bytes, database: int, args: Arguments) -> KeyBatch | None:
-        """Add a command to its batch. Return the batch if it is full. Hot."""
+        """Add a command to its batch. Return the batch if it is full."""
         kind = type_name, len(args)
         if (batch := self._open_batches.get(kind)) is None:
             batch = self._open_batches[kind] = KeyBatch(database, type_name, args)
@@ -246,7 +256,7 @@ class Loader:
         return batch.add_strings(run.names, run.contents)
 
     def _add_directly(self, reader: ValueReader, key: Key, content: Content, deadline_ms: int | None) -> _Work | None:
-        """Add a key to its batch, with the run that follows it. Return the batch if it is full. Hot."""
+        """Add a key to its batch, with the run that follows it. Return the batch if it is full."""
         type_name, number = self._type_name(key), key.value.type_number
         if (batch := self._direct_batches.get(type_name)) is None:
             batch = self._direct_batches[type_name] = StoreKeys(key.database, type_name, self._replace)
@@ -273,6 +283,18 @@ class Loader:
             self.report.skip(reason, name)
         if created := len(batch.commands) - len(failures):
             self.report.loaded[batch.type_name] += created
+        if self._protected and batch.commands[0][0] in (b"SET", b"RESTORE"):
+            await self._protect(batch.database, batch.names, dict(failures))
+
+    async def _protect(self, database: int, names: list[bytes], not_created: Container[bytes] = ()) -> None:
+        """Protect those of these keys that the file protects."""
+        wanted = [name for name in names if (database, name) in self._protected and name not in not_created]
+        self._protected.difference_update((database, name) for name in names)
+        for part in batched(wanted, BATCH_COMMANDS_MAX, strict=False):
+            commands = [ImportCommand(database, [b"BLESS", b"SET", name, b"NO-EVICT"], self._position) for name in part]
+            for name, outcome in zip(part, await self._carrier.carry(commands), strict=True):
+                if isinstance(outcome, CommandError) and str(outcome) != NO_SUCH_KEY.text:  # otherwise it has expired
+                    self.report.skip(f"protection from eviction, which the cluster has refused: {outcome}", name)
 
     async def _send_directly(self, batch: StoreKeys) -> None:
         assert self._carrier.direct is not None
@@ -284,6 +306,8 @@ class Loader:
             self.report.skip(EXISTS, name)
         if created := len(batch.names) - len(existing):
             self.report.loaded[batch.type_name] += created
+        if self._protected:
+            await self._protect(batch.database, batch.names, set(existing))
 
     async def _send_catalog(self, catalog: RdbCatalog) -> None:
         """No command stores a catalog, so only a private member can take it."""
@@ -294,7 +318,7 @@ class Loader:
             await private(StoreCatalog(catalog.database, catalog.entries))
 
     async def _store_position(self, database: int) -> None:
-        """Raises InvalidRequest if the cluster lacks this database."""
+        """Store the import's position in the cluster. Raises InvalidRequest if the cluster lacks this database."""
         await self._carrier.carry([ImportCommand(database, [b"EXISTS", STATE_KEY], self._position)])
 
     async def _send_in_parts(self, large: _LargeKey) -> None:
@@ -305,38 +329,50 @@ class Loader:
             if exists:
                 self.report.skip(EXISTS, key.name)
                 return
+        temporary = temporary_name(self._carrier.layout, key.database, key.name)
+        half = msgspec.structs.replace(self._position, half=(key.database, temporary))
+        clean_up = ImportCommand(key.database, [b"UNLINK", temporary], self._position)
         try:
-            await send_overlapped(self._batches_of_parts(*large), self._carry_parts)
+            await send_overlapped(self._batches_of_parts(large, temporary, half), self._carry_parts)
         except Malformed as error:
-            await self._carrier.carry([ImportCommand(key.database, [b"UNLINK", key.name], self._position)])
+            await self._carrier.carry([clean_up])
             self._skip_malformed(key, error)
+            return
+        # This is a transaction of its own, because a refused part does not stop the commands behind it.
+        rename = ImportCommand(key.database, [b"RENAME" if self._replace else b"RENAMENX", temporary, key.name], half)
+        outcome, _ = await self._carrier.carry([rename, clean_up])
+        if isinstance(outcome, CommandError):
+            refusal = f"{self._type_name(key)} that the cluster has refused: {outcome}"
+            self.report.skip(EXPIRED if str(outcome) == NO_SUCH_KEY.text else refusal, key.name)
+        elif outcome == 0:
+            self.report.skip(EXISTS, key.name)
         else:
             self.report.loaded[self._type_name(key)] += 1
+            await self._protect(key.database, [key.name])
 
-    def _batches_of_parts(self, data: bytes, key: Key, deadline_ms: int | None) -> Iterator[list[ImportCommand]]:
-        """Raises Malformed."""
-        half = msgspec.structs.replace(self._position, half=(key.database, key.name))
-        batch, size = [ImportCommand(key.database, [b"UNLINK", key.name], half)], 0
-        has_clients = self._carrier.private is None
-        for args in values.parts(self._registry, data, key, deadline_ms, self._deadline_of):
-            batch.append(ImportCommand(key.database, args, half))
-            size += sum(map(len, args))
-            is_full = len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX
-            if is_full and not (has_clients and isinstance(args, Unfinished) and size < UNFINISHED_BYTES_MAX):
+    def _batches_of_parts(self, large: _LargeKey, temporary: bytes, half: Position) -> Iterator[list[ImportCommand]]:
+        """Yield the batches of commands that build a large value under the name `temporary`. Raises Malformed."""
+        key = msgspec.structs.replace(large.key, name=temporary)
+        batch, size = [ImportCommand(key.database, [b"UNLINK", temporary], half)], 0
+        for args in values.parts(self._registry, large.data, key, large.deadline_ms, self._deadline_of):
+            if len(batch) >= BATCH_COMMANDS_MAX or size >= BATCH_BYTES_MAX:
                 yield batch
                 batch, size = [], 0
-        # The last command only tells that the key is complete.
-        yield [*batch, ImportCommand(key.database, [b"EXISTS", key.name], self._position)]
+            batch.append(ImportCommand(key.database, args, half))
+            size += sum(map(len, args))
+        yield batch
 
     async def _carry_parts(self, batch: list[ImportCommand]) -> None:
-        """Raises Malformed if a command is refused."""
+        """Send one batch of a large value's parts. Raises Malformed if a command is refused."""
         for outcome in await self._carrier.carry(batch):
             if isinstance(outcome, CommandError):
                 raise Malformed(f"the cluster has refused a part of it: {outcome}")
 
 
-async def delete_half(carrier: Carrier, position: Position) -> None:
-    """Delete the key that an interrupted import has left with only a part of its value."""
+async def delete_half(carrier: Carrier, position: Position) -> Position:
+    """Delete the key that an interrupted import has left with only a part of its value. Return the new position."""
+    cleaned = msgspec.structs.replace(position, half=None)
     if position.half is not None:
         database, name = position.half
-        await carrier.carry([ImportCommand(database, [b"UNLINK", name], Position(files=position.files))])
+        await carrier.carry([ImportCommand(database, [b"UNLINK", name], cleaned)])
+    return cleaned

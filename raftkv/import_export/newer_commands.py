@@ -4,11 +4,16 @@ A server sends a command to its replicas only if it has changed something. So it
 arguments alone say what it did: ``SET key new IFEQ old`` did the same as ``SET key new``.
 """
 
-from __future__ import annotations
-
+from contextlib import suppress
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
+from raftkv.redis.engine.versions import NEWEST
+from raftkv.redis.rdb import Malformed, type_numbers
+from raftkv.redis.rdb.fields import FieldReader
+from raftkv.redis.rdb.payload import WrongFooter, check_footer, type_in
+from raftkv.redis.rdb.roaring import RoaringBitmap
+from raftkv.redis.types.string.rdb import bitmap_commands
 
 Arguments = list[bytes]
 
@@ -32,7 +37,7 @@ def as_known(args: Arguments) -> list[Arguments]:
     match [args[0].upper(), *args[1:]]:
         case [b"SET", key, value, *options]:
             return [[b"SET", key, value, *_unconditional(options)]]
-        case [b"MSETNX", *pairs]:  # a spread database takes only MSET for several slots
+        case [b"MSETNX", *pairs]:  # a sharded database takes only MSET for several slots
             return [[b"MSET", *pairs]]
         case [b"MSETEX", count, *rest]:
             end = 2 * (parse_integer(count) or 0)
@@ -44,7 +49,23 @@ def as_known(args: Arguments) -> list[Arguments]:
             return _without_producer(args)
         case [b"XIDMPRECORD", *_]:
             return []
+        case [b"BITCONVERT", key]:  # a string becomes a Roaring bitmap, and a missing key an empty one
+            return [[b"SET", key, b"", b"NX"]]
+        case [b"BITROAROP", *rest]:
+            return [[b"BITOP", *rest]]
+        case [b"RESTORE" | b"RESTORE-ASKING", key, ttl, payload, *options] if type_in(payload) == type_numbers.BITMAP:
+            with suppress(Malformed, WrongFooter):  # the cluster refuses the command
+                return _restored_bitmap(key, ttl, payload, options)
     return [args]
+
+
+def _restored_bitmap(key: bytes, ttl: bytes, payload: bytes, options: Arguments) -> list[Arguments]:
+    """Return commands without the limit that RESTORE has for the size of a string."""
+    check_footer(payload, NEWEST)
+    commands = list(bitmap_commands(key, RoaringBitmap(FieldReader(payload, at=1))))
+    if ttl != b"0":
+        commands.append([b"PEXPIREAT" if b"ABSTTL" in map(bytes.upper, options) else b"PEXPIRE", key, ttl])
+    return commands
 
 
 def _without_producer(args: Arguments) -> list[Arguments]:

@@ -3,22 +3,18 @@
 Only one batch is in flight at a time, because the checkpoint of `carrier.py` tells the outcome of only one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
 from raftkv.client.connection import background_tasks
 
-T = TypeVar("T")
-
 _SENDING_TURNS: Final = 10
 """Within this many turns of trio's scheduler, a connection has sent a batch. Only the speed depends on it."""
 
 
-async def send_overlapped(batches: Iterator[T], send: Callable[[T], Awaitable[None]]) -> None:
+async def send_overlapped[T](batches: Iterator[T], send: Callable[[T], Awaitable[None]]) -> None:
     """Like ``for batch in batches: await send(batch)``. An exception of `batches` never interrupts `send`."""
     prepared: list[T | Exception | None] = []
 

@@ -8,15 +8,13 @@ its consumers miss some changes, and get others twice.
 finds it after FLUSHALL, and `check_replacing` refuses to replace any stream.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from raftkv.commands.keys import keys_of
+from raftkv.commands.keys import hash_slot, keys_of, tag_of
 from raftkv.errors import CommandError, InvalidRequest
 from raftkv.import_export.carrier import STATE_KEY, Carrier, ask_in, state_of
-from raftkv.import_export.layout import databases_named
+from raftkv.import_export.layout import Layout, databases_named
 from raftkv.import_export.registry import REGISTRY
 
 _SCANNED_KEYS: Final = 2000
@@ -40,6 +38,13 @@ def own_keys(carrier: Carrier, database: int) -> dict[bytes, OwnKey]:
     layout = carrier.layout
     own = {STATE_KEY: STATE} if layout.firsts or database in layout.homes else {}
     return own | {carrier.stream: STREAM} if carrier.stream and database in layout.streams else own
+
+
+def temporary_name(layout: Layout, database: int, key: bytes) -> bytes:
+    """Return the reserved name under which a large value is built. It has the slot and the placement of `key`, because
+    a RENAME between groups would copy the value in one transaction."""
+    start = layout.prefix_of(database, key) + STATE_KEY + b":"
+    return start + tag_of(hash_slot(key), start)
 
 
 class Spared(NamedTuple):

@@ -14,10 +14,9 @@ The reader only finds out where they end (`ValueWalk`).
 A number means what the writer of the file means by it: Redis and Valkey have given some numbers different meanings.
 Redis Enterprise and KeyDB add records of their own.
 
-The file is mapped into memory. So it may be larger than the memory, and a long value can be read piece by piece.
+Valkey may compress the whole file (`compressed_file.py`). The file is mapped into memory. So it may be larger than the
+memory, and a long value can be read piece by piece.
 """
-
-from __future__ import annotations
 
 import re
 from collections.abc import Callable, Container, Iterator
@@ -29,14 +28,17 @@ import msgspec
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.errors import InvalidRequest
+from raftkv.import_export.compressed_file import is_compressed, unpack_file
 from raftkv.import_export.registry import REGISTRY
-from raftkv.import_export.source_file import HOW_TO_GET_ONE, map_file, no_redis_file
+from raftkv.import_export.source_file import damaged_file, end_of_command, map_file, no_redis_file
 from raftkv.redis.engine.catalog import CatalogEntries
-from raftkv.redis.rdb import Malformed, type_numbers
+from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.crc64 import crc64
 from raftkv.redis.rdb.fields import FieldReader, string_at
 from raftkv.redis.rdb.importing import DeadlineOf
+from raftkv.redis.rdb.listpack import UNPADDED_SINCE, LengthForm
 from raftkv.redis.rdb.walk import DOUBLE_BYTES, ValueWalk, length_at
+from raftkv.redis.types.hash.template_rdb import COUNTED_NAMES
 from raftkv.redis.types.module.rdb import module_name
 from raftkv.redis.types.registry import Registry
 
@@ -67,6 +69,12 @@ _MARK: Final = re.compile(rb"[0-9a-f]{%d}" % _MARK_BYTES)
 
 _MEMORY_USED: Final = 107
 """Redis Enterprise writes it before each key."""
+
+NO_EVICT: Final = 241
+"""Redis 8.12 writes it before each key that is protected from eviction."""
+
+_TEMPLATE = _INLINE_COMMAND = 242
+"""In Redis, the field names that some hashes share. In Valkey, a write that came while it was sending the file."""
 
 _SLOT_IMPORT = _KEY_METADATA = 243
 """In Valkey, the slots that a server is taking over. In Redis, what modules have attached to the next key."""
@@ -100,6 +108,9 @@ _date_at: Final = Struct("<q").unpack_from
 _MODULE_CLASS_BYTES: Final = 4
 _ARRAY, _ARRAY_STRINGS = 28, (0, 3)
 
+_WITH_TEMPLATE: Final = {30: type_numbers.TEMPLATE_LISTPACK, 32: type_numbers.TEMPLATE_ARRAY}
+"""The type of a hash that refers to a template -> its type once it contains the template."""
+
 
 class Value(msgspec.Struct, frozen=True, gc=False):
     """Where a value is in the file.
@@ -108,6 +119,7 @@ class Value(msgspec.Struct, frozen=True, gc=False):
     plain_bytes: its size without compression.
     reason: why raftkv cannot have this value, or empty.
     loss: what raftkv cannot have of it, or empty.
+    lacks_template: whether it only has its type after `RdbFile.with_template`.
     """
 
     type_number: int
@@ -117,6 +129,7 @@ class Value(msgspec.Struct, frozen=True, gc=False):
     plain_bytes: int
     reason: str = ""
     loss: str = ""
+    lacks_template: bool = False
 
 
 class Key(msgspec.Struct, frozen=True, gc=False):
@@ -124,6 +137,7 @@ class Key(msgspec.Struct, frozen=True, gc=False):
 
     deadline_ms: the date at which it expires, or None.
     member_deadlines: member -> the date at which it expires, if these dates are no part of the value.
+    is_protected: whether it is never evicted.
     """
 
     database: int
@@ -131,6 +145,7 @@ class Key(msgspec.Struct, frozen=True, gc=False):
     deadline_ms: int | None
     value: Value
     member_deadlines: dict[bytes, int] | None = None
+    is_protected: bool = False
 
 
 class Run(msgspec.Struct, gc=False):
@@ -169,6 +184,10 @@ class RdbIndexes:
     """Definitions of search indexes, which only the module that wrote them can read."""
 
 
+class RdbCommand:
+    """A command among the keys. A replica of Valkey has such a file after a forkless sync."""
+
+
 class Unknown(NamedTuple):
     """A record that raftkv cannot read. Nobody can tell where it ends, and where the next record begins.
 
@@ -179,7 +198,7 @@ class Unknown(NamedTuple):
     title: str
 
 
-Record = Key | RdbLibrary | RdbScript | RdbCatalog | RdbIndexes | Unknown
+Record = Key | RdbLibrary | RdbScript | RdbCatalog | RdbIndexes | RdbCommand | Unknown
 
 
 def _catalog_in(field: bytes) -> RdbCatalog:
@@ -194,6 +213,7 @@ class RdbFile:
 
     registry: the data types of the cluster that gets the keys.
     data: the whole file. It behaves like bytes, but its parts are read from the disk when they are needed.
+    frame_end: if the file is compressed, where the compressed part ends. `data` then has the unpacked bytes.
     at: where the next record begins.
     newer: where the commands are that came after this copy, if it begins an append-only file: BEHIND or BESIDE it.
         Known once the records are read.
@@ -207,7 +227,14 @@ class RdbFile:
         self.stream_database = 0
         self.newer = ""
         self.at = _HEADER_BYTES
+        self._templates: dict[int, tuple[int, int]] = {}
+        """The ID of a template -> where the count of its names begins, and where the names end."""
+
         self._mapped = map_file(path)
+        self.frame_end: int | None = None
+        if is_compressed(self._mapped):
+            with self._mapped as packed:
+                self._mapped, self.frame_end = unpack_file(path, packed)
         self.data = cast(bytes, self._mapped)  # indices and slices of a mapping give the same as those of bytes
         header = _HEADER.fullmatch(self.data[:_HEADER_BYTES])
         if header is None or len(header[0]) < _HEADER_BYTES:
@@ -257,9 +284,23 @@ class RdbFile:
             return "raftkv"
         return "valkey" if self._is_of_valkey or b"valkey-ver" in names else "redis"
 
+    @property
+    def length_form(self) -> LengthForm | None:
+        """The form of listpacks that the file's server needs. None: it is raftkv, or has not named its version."""
+        server = self.written_by
+        version = re.match(rb"(\d{1,9})\.(\d{1,9})\.", self.auxiliary_fields.get(f"{server}-ver".encode(), b""))
+        if server == "raftkv" or version is None:
+            return None
+        return "unpadded" if (int(version[1]), int(version[2])) >= UNPADDED_SINCE[server] else "padded"
+
     def verify(self, on_bytes: Callable[[int], object]) -> int:
         """Compare the checksum, and return where the RDB file ends. Raises InvalidRequest. `on_bytes` is called with
         the number of bytes that were read since the last call."""
+        if self.frame_end is not None:  # the checksum of the frame was right
+            if not self._is_sound(self.size_bytes, lambda _: None):
+                raise self._damaged("its end is missing")
+            on_bytes(self.frame_end)
+            return self.frame_end
         if self.version < _CHECKSUM_SINCE or self._is_sound(self.size_bytes, on_bytes):
             return self.size_bytes
         if _MARK.fullmatch(self.data[-_MARK_BYTES:]) and self._is_sound(self.size_bytes - _MARK_BYTES, on_bytes):
@@ -320,7 +361,7 @@ class RdbFile:
         decode: Callable[[bytes], Any] | None = None,
     ) -> Run:
         """Read some small keys of one type that follow the key which `records` has just yielded. `records` continues
-        behind them, and reports any damage. Hot: no `Key` is built.
+        behind them, and reports any damage. For speed, no `Key` is built.
 
         type_number: a type whose value is stored as one string. decode: turns this string into the key's content.
         The run ends before a key for which `deadline_of` returns None, or for whose string `decode` raises Malformed.
@@ -354,7 +395,7 @@ class RdbFile:
         return Run(names, contents, deadlines_ms, size_bytes)
 
     def _records(self) -> Iterator[Record]:
-        data, database, deadline_ms = self.data, 0, None
+        data, database, deadline_ms, is_protected = self.data, 0, None, False
         while True:
             code = data[self.at]
             if code == _END:
@@ -364,12 +405,14 @@ class RdbFile:
                 return
             self._record_at = self.at
             self.at += 1
-            if code < _SLOT_IMPORT and code != _MEMORY_USED:
-                record = self._key(code, database, deadline_ms)
+            if code == NO_EVICT and not self._is_of_valkey:
+                is_protected = True
+            elif code < _TEMPLATE and code != _MEMORY_USED:
+                record = self._key(code, database, deadline_ms, is_protected)
                 yield record
                 if isinstance(record, Unknown):
                     return
-                deadline_ms = None
+                deadline_ms, is_protected = None, False
             elif code == _EXPIRES_MS:
                 deadline_ms = int.from_bytes(self._take(8), "little", signed=True)
             elif code == _EXPIRES_S:
@@ -403,6 +446,14 @@ class RdbFile:
                     yield RdbIndexes()
                 walk.skip_module_fields()
                 self.at = walk.at
+            elif code == _INLINE_COMMAND and self._is_of_valkey:
+                self._skip_command()
+                yield RdbCommand()
+            elif code == _TEMPLATE:
+                walk = ValueWalk(data, self.at)
+                template_id, start = walk.length(), walk.at
+                walk.skip_strings(walk.length())
+                self._templates[template_id], self.at = (start, walk.at), walk.at
             elif code == _SLOT_IMPORT and self._is_of_valkey:
                 walk = ValueWalk(data, string_at(data, self.at)[1])
                 walk.skip_lengths(2 * walk.length())
@@ -416,7 +467,7 @@ class RdbFile:
             else:
                 raise Malformed(f"a record has the unknown kind {code}")
 
-    def _key(self, code: int, database: int, deadline_ms: int | None) -> Key | Unknown:
+    def _key(self, code: int, database: int, deadline_ms: int | None, is_protected: bool) -> Key | Unknown:
         """Read the rest of a record that begins with the type of a value."""
         data = self.data
         name, start = string_at(data, self.at)
@@ -427,7 +478,8 @@ class RdbFile:
             return Unknown(name, f"value of the unknown type {code}")
         next_code = data[value.end]  # raises IndexError if the value is cut off
         self.at = value.end
-        return Key(database, name, deadline_ms, value, self._member_deadlines() if next_code == _AUXILIARY else None)
+        member_deadlines = self._member_deadlines() if next_code == _AUXILIARY else None
+        return Key(database, name, deadline_ms, value, member_deadlines, is_protected)
 
     def _value(self, type_number: int, start: int) -> Value | None:
         """Find the end of the value at `start`. None: the type is not known."""
@@ -440,10 +492,49 @@ class RdbFile:
         elif type_number == _ARRAY:
             reason = "value of the type array"
             _skip_array(walk)
+        elif type_number == type_numbers.PATH_HASH:
+            reason = "value of the type path hash"
+            _skip_path_hash(walk)
+        elif type_number in _WITH_TEMPLATE:
+            return self._without_template(_WITH_TEMPLATE[type_number], walk)
         else:
             return None
         plain_bytes = walk.at - start + walk.saved_bytes
         return Value(type_number, start, walk.at, walk.compressed, plain_bytes, reason, walk.loss)
+
+    def _without_template(self, type_number: int, walk: ValueWalk) -> Value:
+        """Find the end of a hash that refers to a template."""
+        start, count = walk.at, 1
+        if type_number == type_numbers.TEMPLATE_ARRAY:
+            count, _ = length_at(self.data, self._template(walk.length())[0])
+        walk.skip_strings(count)
+        return Value(type_number, start, walk.at, [], walk.at - start, lacks_template=True)
+
+    def with_template(self, key: Key) -> tuple[bytes, Key]:
+        """Return a key whose value includes its template, and the bytes that have this value. Raises Malformed."""
+        number, reader = key.value.type_number, FieldReader(self.data, at=key.value.start)
+        template_id: int | None
+        if number == type_numbers.TEMPLATE_ARRAY:
+            template_id, start = reader.length(), reader.at
+        else:
+            template_id, start = parse_integer(b"".join(reader.members(listpack.unpack)[:1])), key.value.start
+        names_start, names_end = self._template(template_id)
+        data = bytes((COUNTED_NAMES,)) + self.data[names_start:names_end] + self.data[start : key.value.end]
+        walk = ValueWalk(data, 0)
+        self.registry.rdb_forms[number].skip(walk)
+        value = Value(number, 0, len(data), walk.compressed, len(data) + walk.saved_bytes)
+        return data, msgspec.structs.replace(key, value=value)
+
+    def _template(self, template_id: int | None) -> tuple[int, int]:
+        if template_id is None or template_id not in self._templates:
+            raise Malformed("the template of a hash is missing")
+        return self._templates[template_id]
+
+    def _skip_command(self) -> None:
+        try:
+            self.at = end_of_command(self.data, self.at) or self.size_bytes
+        except ValueError as error:
+            raise Malformed("a command is not in the form of the protocol") from error
 
     def _member_deadlines(self) -> dict[bytes, int]:
         """Read the fields of KeyDB that stand at `at`."""
@@ -461,11 +552,11 @@ class RdbFile:
         return self.data[self.at - count : self.at]
 
     def _damaged(self, problem: str) -> InvalidRequest:
-        return InvalidRequest(f"{self.path} is damaged or incomplete: {problem}. {HOW_TO_GET_ONE}")
+        return damaged_file(self.path, problem)
 
 
 def _small_string_at(data: bytes, at: int) -> tuple[bytes, int]:
-    """Like `string_at`, but raises Malformed from 16 KiB on. The string may be cut off by the end of the file. Hot."""
+    """Like `string_at`, but raises Malformed from 16 KiB on. The string may be cut off by the end of the file."""
     head = data[at]
     if head < _SHORT_STRING_BYTES:
         return data[at + 1 : (end := at + 1 + head)], end
@@ -475,6 +566,13 @@ def _small_string_at(data: bytes, at: int) -> tuple[bytes, int]:
     if head < _INTEGER or (head == _COMPRESSED and data[length_at(data, at + 1)[1]] >= _LONG_LENGTH):
         raise Malformed("no small string")
     return string_at(data, at)
+
+
+def _skip_path_hash(walk: ValueWalk) -> None:
+    """Skip the paths, each with the fields and values of a hash."""
+    for _ in range(walk.length()):
+        walk.skip_strings(1)
+        walk.skip_strings(2 * walk.length())
 
 
 def _skip_array(walk: ValueWalk) -> None:

@@ -7,8 +7,6 @@ The masters are not followed. Their commands have no common order, and a key tha
 deletes it after the new one has got it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, NamedTuple
 
@@ -25,7 +23,10 @@ _GAP_MIN: Final = SLOTS // 8
 
 
 class Master(NamedTuple):
-    """is_asked: whether it has told this itself. Only then `is_migrating` is known."""
+    """A master of a Redis Cluster, with its slots.
+
+    is_asked: whether it has told this itself. Only then `is_migrating` is known.
+    """
 
     address: SourceAddress
     slots: frozenset[int]

@@ -11,8 +11,6 @@ Redis keeps commands for us only for a while, and only some megabytes. So everyt
 send it. What cannot be applied yet waits on the disk (`Spool`).
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 import time
@@ -49,9 +47,9 @@ NO_PORT: Final = "-1"
 """The port on which clients find this replica. Sentinel lists each replica, and keeps it for ever, unless its port is
 impossible."""
 
-VALKEY_VERSION: Final = "9.0.0"
-"""Valkey writes the copy for the version that its replica has. It cannot write hashes whose fields expire for an older
-one, and then closes the connection."""
+VALKEY_VERSION: Final = "9.2.0"
+"""Valkey writes the copy for the version that its replica has. It cannot write path hashes, or hashes whose fields
+expire, for an older one, and then closes the connection."""
 
 RECONNECT_S: Final = 1.0
 _LINE_BYTES_MAX: Final = 64 * 1024
@@ -118,7 +116,7 @@ class Spool:
         self._changed = trio.Event()
 
     def write(self, data: bytes) -> None:
-        """Raises OSError."""
+        """Append data. Each full part goes into a file. Raises OSError."""
         self._last += data
         if len(self._last) >= PART_BYTES:
             with _new_file(self._directory) as file:
@@ -274,7 +272,8 @@ async def copy_keys(
     async with _conversation_with(source) as conversation:
         if f"master_replid:{history}" not in await conversation.ask("INFO", "replication"):
             raise InvalidRequest(f"{source} was restarted, or another server has taken its place")
-        write(b"REDIS0014")
+        # Redis and Valkey mean different types by the same numbers. Only Valkey has this field.
+        write(b"VALKEY081" if "valkey_version:" in await conversation.ask("INFO", "server") else b"REDIS0017")
         for database in key_counts(await conversation.ask("INFO", "keyspace")):
             await conversation.ask("SELECT", str(database))
             write(DATABASE + encoded_length(database))
@@ -297,7 +296,10 @@ async def index_infos(source: SourceAddress) -> dict[bytes, Any]:
 
 
 async def has_synonyms(source: SourceAddress, index: bytes) -> bool:
-    """Raises CONNECTION_ERRORS, and InvalidRequest if the source refuses."""
+    """Whether an index of the source has synonyms.
+
+    Raises CONNECTION_ERRORS, and InvalidRequest if the source refuses.
+    """
     async with _conversation_with(source) as conversation:
         return bool(await conversation.ask_array("FT.SYNDUMP", index))
 
@@ -363,7 +365,7 @@ class _Conversation:
         return bytes(text[:-2])
 
     async def ask_array(self, *args: str | bytes) -> list[Any]:
-        """Raises InvalidRequest for any other reply."""
+        """Send a command, and return its array reply. Raises InvalidRequest for any other reply."""
         await self.send(*args)
         reader = hiredis.Reader(protocolError=InvalidRequest)
         while (reply := reader.gets()) is False:

@@ -1,6 +1,4 @@
-"""Open a file that Redis has written, or say what the file is instead."""
-
-from __future__ import annotations
+"""Open a file that Redis has written, or say what the file is instead. Find the commands in it."""
 
 import mmap
 import os
@@ -25,6 +23,9 @@ _TEXT_MIN: Final = 9
 """Text has no lower bytes than a tab."""
 
 _LOOK_BYTES: Final = 512
+
+_LINE_BYTES_MAX: Final = 32
+_ARRAY, _STRING = b"*$"
 
 
 def map_file(path: str) -> mmap.mmap:
@@ -52,3 +53,28 @@ def no_redis_file(path: str, data: bytes) -> InvalidRequest:
         )
     kind = "is no RDB file" if min(head) < _TEXT_MIN else "is a text file, and no RDB file"
     return InvalidRequest(f"{path} {kind}. Such a file begins with REDIS and a version. {HOW_TO_GET_ONE}")
+
+
+def damaged_file(path: str, problem: str) -> InvalidRequest:
+    return InvalidRequest(f"{path} is damaged or incomplete: {problem}. {HOW_TO_GET_ONE}")
+
+
+def end_of_command(data: bytes, at: int) -> int:
+    """Return where the command at `at` ends. 0: it is incomplete. Raises ValueError."""
+    count, at = _number(data, at, _ARRAY)
+    while count and at:
+        length, at = _number(data, at, _STRING)
+        if at:
+            at += length + 2
+        count -= 1
+    return at if at <= len(data) else 0
+
+
+def _number(data: bytes, at: int, mark: int) -> tuple[int, int]:
+    """Read a line such as *3 or $5. Return the number, and where the next line begins. 0: the data ends before."""
+    end = data.find(b"\r\n", at, at + _LINE_BYTES_MAX)
+    if end < 0 and len(data) < at + _LINE_BYTES_MAX:
+        return 0, 0
+    if end < 0 or data[at] != mark or not data[at + 1 : end].isdigit():
+        raise ValueError
+    return int(data[at + 1 : end]), end + 2

@@ -1,12 +1,10 @@
 """An import's connections to the cluster. They go to the leader if it can be reached, and otherwise to a member that
 forwards to it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
@@ -18,8 +16,6 @@ from raftkv.client.status import ListedGroup, MemberStatus, read_status
 from raftkv.client.tls import context_from_variables
 from raftkv.errors import CommandError, NotDone, OutcomeUnknown, RaftkvError
 from raftkv.net.dialling import time_limit
-
-T = TypeVar("T")
 
 SILENCE_MS_MAX: Final = 30_000
 PAUSE_S: Final = 0.2
@@ -126,8 +122,11 @@ class TargetConnection:
             asked.disconnect("is not used any more")
         return reply
 
-    async def with_retries(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
-        """Raises NotDone if the attempts have failed for long."""
+    async def with_retries[T](self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+        """Run `attempt` on a connection, and retry it on a new one after NotDone or OutcomeUnknown.
+
+        Raises NotDone if the attempts have failed for long.
+        """
         failure, remedy = None, ""
         async for _ in self.members.attempts(PATIENCE_S if self._has_connected else FIRST_PATIENCE_S):
             try:

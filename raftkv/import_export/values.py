@@ -7,8 +7,6 @@ A large value becomes many commands, each with a part of it. So the members can 
 limit of size matters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, cast
 
@@ -20,7 +18,8 @@ from raftkv.redis.rdb import type_numbers
 from raftkv.redis.rdb.fields import FieldReader, encoded_length, encoded_string, string_at
 from raftkv.redis.rdb.importing import Arguments, DeadlineOf, LargeValue
 from raftkv.redis.rdb.payload import payload_of, read_value, with_footer
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX
+from raftkv.redis.rdb.roaring import RoaringBitmap, joined
+from raftkv.redis.types.expiring import DATE_MS_MAX
 from raftkv.redis.types.hash.expiring_rdb import CUT_DEADLINES
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.registry import Registry
@@ -61,8 +60,8 @@ def whole(
 
     If the key exists and `replace` is false, the command changes nothing, and replies null or BUSYKEY.
     """
-    if key.value.type_number == type_numbers.STRING:
-        args = [b"SET", key.name, string_at(data, key.value.start)[0]]
+    if key.value.type_number in (type_numbers.STRING, type_numbers.BITMAP):
+        args = [b"SET", key.name, _string(data, key.value)]
         if deadline_ms is not None:
             args += [b"PXAT", b"%d" % deadline_ms]
         return args if replace else [*args, b"NX"]
@@ -71,6 +70,13 @@ def whole(
         return None
     args = [b"RESTORE", key.name, b"%d" % (deadline_ms or 0), payload, b"ABSTTL"]
     return [*args, b"REPLACE"] if replace else args
+
+
+def _string(data: bytes, value: Value) -> bytes:
+    if value.type_number == type_numbers.STRING:
+        return string_at(data, value.start)[0]
+    bitmap = RoaringBitmap(FieldReader(data, at=value.start))
+    return joined(bitmap.pieces(), bitmap.length)
 
 
 def _payload(registry: Registry, data: bytes, value: Value, deadline_of: DeadlineOf) -> bytes | None:

@@ -6,14 +6,12 @@ A function of a library gives its parameters the default value NOTHING where Lua
         return text_argument(text, 1, "rep") * integer_argument(times, 2, "rep")
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.lua.numbers import to_number, to_text
 from raftkv.lua.values import LuaError, Table, Value, type_name
 
-NOTHING: Final = object()
+NOTHING: Final = sentinel("NOTHING")
 """Stands for an argument that the script did not pass. It never gets into a script."""
 
 INTEGER_MIN: Final = -(1 << 63)

@@ -6,8 +6,6 @@ Differences to redis-server, because every member must come to the same result:
 - `collectgarbage` and `gcinfo` do nothing and return constants.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The library `bit` of redis-server: LuaBitOp (https://bitop.luajit.org/api.html). It works on integers of 32 bits."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from operator import and_, or_, xor

@@ -1,7 +1,5 @@
 """A chunk is a Lua text that has been translated: a script, a library, or a text of `loadstring`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import CodeType, FunctionType
 from typing import Any, Final
@@ -67,7 +65,7 @@ class Chunk:
             self._size = scopes.size
             _spend(payer, scopes.size * _STEPS_FOR_SIZE)
             return compile_program(program, scopes, self._names, is_loaded=self.is_loaded, is_resumable=is_resumable)
-        except (RecursionError, SyntaxError, ValueError):
+        except RecursionError, SyntaxError, ValueError:
             # The limits of parser.py and scopes.py should strike first. But no script may stop a member.
             raise LuaError(self.name + b":1: chunk has too many syntax levels", 0) from None
 

@@ -45,8 +45,6 @@ each function is a generator. It makes no calls itself, but asks `coroutines.py`
 of `Engine`'s namespace. Names of Lua variables end with a number, so they cannot be mistaken for one of these.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Callable, Container
 from types import CodeType
@@ -537,17 +535,17 @@ class _Writer:
         self._line = node.line
         self._names += 1
         flag = f"else{self._names}"
-        go_on: list[ast.stmt] = [
+        set_flag: list[ast.stmt] = [
             ast.Assign([self._target(flag)], self._constant(value), lineno=self._place, col_offset=0)
             for value in (True, False)
         ]
         if len(chains) > 1:
-            self._statements.append(go_on[1])
+            self._statements.append(set_flag[1])
         for number, chain in enumerate(chains):
-            rest = otherwise if number == len(chains) - 1 else go_on[:1]
+            rest = otherwise if number == len(chains) - 1 else set_flag[:1]
             for test, then in reversed(chain):
                 rest = [self._if(test, then, rest)]
-            self._statements.append(self._if(self._name(flag), [go_on[1], *rest]) if number else rest[0])
+            self._statements.append(self._if(self._name(flag), [set_flag[1], *rest]) if number else rest[0])
 
     # ---- loops
 

@@ -7,8 +7,6 @@ for. A suspended coroutine is only this list, so nothing has to be ended after a
 `pcall`, metamethods and the like call the ordinary function, which cannot yield. Lua 5.1 has the same rule.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from types import FunctionType
 from typing import Any, Final
@@ -67,14 +65,14 @@ def library(runtime: Runtime) -> dict[bytes, Function]:
     def wrap(function: Value = None, *_: Value) -> Function:
         coroutine = new(function, "wrap")
 
-        def go_on(*values: Value) -> list[Value]:
+        def resume_wrapped(*values: Value) -> list[Value]:
             is_fine, *results = _resume(runtime, coroutine, values, suspend)
             if is_fine:
                 return results
             error = to_text(results[0]) if results[0].__class__ is float else results[0]
             raise (LimitError if coroutine.is_at_limit else LuaError)(error, int(error.__class__ is bytes))
 
-        return go_on
+        return resume_wrapped
 
     def suspend(*_: Value) -> Value:
         """`coroutine.yield`. Where a script may yield, `_run` does it, and does not call this."""

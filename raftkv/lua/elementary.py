@@ -10,8 +10,6 @@ cached. For the rest, a few terms of a series are enough. The functions accept e
 takes about as long as `STEPS` steps of a script.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from itertools import count
 from math import copysign, frexp, inf, isfinite, isinf, isqrt, nan, sqrt

@@ -1,10 +1,8 @@
 """Loads and runs Lua scripts."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from types import FunctionType, MappingProxyType
+from types import FunctionType
 from typing import Any, Final
 
 from raftkv.lua import base, bits, coroutines, json, loading, maths, msgpack, operations, packing, strings, tables
@@ -54,7 +52,7 @@ class Engine:
         libraries: Mapping[bytes, Value],
         runtime: Runtime,
         with_standard: bool = True,
-        with_list: Mapping[str, Callable[[list[Value], Iterator[None], bool], Value]] = MappingProxyType({}),
+        with_list: Mapping[str, Callable[[list[Value], Iterator[None], bool], Value]] = frozendict(),
         is_newer: bool = True,
     ) -> None:
         self.runtime = runtime

@@ -4,8 +4,6 @@ Settings such as `cjson.encode_max_depth(5)` last until the script ends. In redi
 they would differ between members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

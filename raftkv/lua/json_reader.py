@@ -5,8 +5,6 @@ These texts, and all with errors, are read again by `_Reader`, which knows the e
 same results and take the same steps, because members may have different versions of `msgspec`.
 """
 
-from __future__ import annotations
-
 import re
 from math import inf, nan
 from typing import Any, Final
@@ -37,7 +35,7 @@ def decode(
     if not marks_arrays and depth_max >= _QUICK_DEPTH_MAX and not _NEGATIVE_ZERO.search(text):
         try:
             return _converted(msgspec.json.decode(text), _QUICK_DEPTH_MAX)
-        except (ValueError, OverflowError, RecursionError):
+        except ValueError, OverflowError, RecursionError:
             pass
     if len(text) >= 2 and 0 in text[:2]:
         raise LuaError(b"JSON parser does not support UTF-16 or UTF-32")

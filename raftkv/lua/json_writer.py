@@ -1,7 +1,5 @@
 """Lua values as JSON, like `cjson.encode`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ another key, and a list moves them a hundred times faster. It has steps of its o
 tell it from a dict: steps, counted memory and the order of `pairs` are the same. So it needs no machine version.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterator, MutableMapping
 from itertools import chain, count
 from operator import eq

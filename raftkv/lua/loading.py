@@ -1,7 +1,5 @@
 """`loadstring` and `load` (manual section 5.1). As in Redis, they read text, and no compiled code."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from types import FunctionType

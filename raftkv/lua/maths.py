@@ -3,8 +3,6 @@
 Functions of two numbers check the second one first. So the error texts are the same if both are wrong.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from math import copysign, inf, isfinite, nan, pi

@@ -5,8 +5,6 @@ with 4 bytes, it accepts any bytes as text, and it knows neither binary data nor
 to read short texts without such data. Everything else is left to `_Reader`. Both take the same steps.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from math import isfinite, nan
@@ -165,7 +163,7 @@ def _unpack(runtime: Runtime, text: bytes, limit: int, offset: int) -> list[Valu
     if reads_all and 1 < len(text) <= _QUICK_SIZE_MAX:
         try:
             value, steps = _converted(msgspec.msgpack.decode(text), _QUICK_DEPTH_MAX)
-        except (ValueError, OverflowError, RecursionError):
+        except ValueError, OverflowError, RecursionError:
             pass
         else:
             runtime.spend(steps)

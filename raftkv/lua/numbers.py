@@ -6,8 +6,6 @@ There are two differences to redis-server, because all members must come to the 
 - A text with more than `TEXT_MAX` bytes is not a number.
 """
 
-from __future__ import annotations
-
 import re
 from math import inf, nan
 from typing import Final

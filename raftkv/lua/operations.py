@@ -6,8 +6,6 @@ That means: strings that stand for numbers, metatables, division by zero, and er
 Functions here raise `LuaError` without a position. `leave` adds it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -525,7 +523,7 @@ def adjust(values: list[Value], size: int) -> list[Value]:
     return values[:size] if len(values) >= size else values + [None] * (size - len(values))
 
 
-ITEM: Final = object()
+ITEM: Final = sentinel("ITEM")
 """Stands for the missing key of a list item in a table constructor."""
 
 

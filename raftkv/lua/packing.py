@@ -11,8 +11,6 @@ A format is a sequence of options, each a letter and sometimes a number:
     < > !4          the order of the bytes; places of integers are multiples of their size, or of 4
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from math import inf, nan

@@ -10,8 +10,6 @@ Error texts are those of redis-server. Three limits keep every program small eno
 expression begins, so some nodes get their line late (`_settle`): in a call, the last argument has the line of `)`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final, NoReturn

@@ -14,8 +14,6 @@ There are two ways to search:
 A wrong pattern is an error only if the search gets to the wrong item, as in Lua.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The compiler asks this before it writes code. Everything is known from the text:
 only where its name is visible.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The library `string` of Lua 5.1 (manual section 5.4). Patterns are in `patterns.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The library `table` of Lua 5.1 (manual section 5.5), with the functions that redis-server has."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -201,7 +199,7 @@ def _shift_in_list(runtime: Runtime, table: Table, start: int, end: int, way: in
 @has_compiled
 def move_elements(fields: dict[Any, Value], start: int, end: int, way: int) -> bool:
     """Move the elements from `start` to `end` by one place, where other elements are. If one is missing, move none, and
-    return False. Hot: queues in tables move all elements again and again."""
+    return False. Speed matters: queues in tables move all elements again and again."""
     values = [*map(fields.get, _keys(start, end))]
     if None in values:
         return False

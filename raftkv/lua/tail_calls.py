@@ -5,8 +5,6 @@ stack, a tail call begins a loop. A function that this loop has called does not 
 call, and the loop makes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ Names are resolved by the compiler, not here. Parentheses matter in Lua: `(f())`
 several. So they have a node.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 
@@ -50,14 +48,14 @@ class Parentheses(SyntaxNode):
 
 
 class Unary(SyntaxNode):
-    """operator: `-`, `not` or `#`."""
+    """An operation with one operand. operator: `-`, `not` or `#`."""
 
     operator: str
     operand: Expression
 
 
 class Binary(SyntaxNode):
-    """operator: + - * / % ^ .. == ~= < <= > >= and or"""
+    """An operation with two operands. operator: + - * / % ^ .. == ~= < <= > >= and or"""
 
     operator: str
     left: Expression
@@ -65,13 +63,16 @@ class Binary(SyntaxNode):
 
 
 class TableConstructor(SyntaxNode):
-    """fields: (key, value). The key is None for a list item; the last item may have several values."""
+    """The expression `{...}`.
+
+    fields: (key, value). The key is None for a list item; the last item may have several values.
+    """
 
     fields: list[tuple[Expression | None, Expression]]
 
 
 class FunctionBody(SyntaxNode):
-    """parameters: without `...`. end_line: of the word `end`."""
+    """The parameters and statements of a function. parameters: without `...`. end_line: of the word `end`."""
 
     parameters: list[str]
     has_varargs: bool
@@ -123,7 +124,7 @@ class Repeat(SyntaxNode):
 
 
 class If(SyntaxNode):
-    """branches: (condition, block) of `if` and each `elseif`. otherwise: the block of `else`."""
+    """An `if` statement. branches: (condition, block) of `if` and each `elseif`. otherwise: the block of `else`."""
 
     branches: list[tuple[Expression, list[Statement]]]
     otherwise: list[Statement] = []

@@ -24,8 +24,6 @@ because members free memory at different moments. What takes less than `_BYTES_F
 That would be too much with a raised limit, so such a script then counts what it may keep (`Runtime.counts_stored`).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Generator, Iterator
 from itertools import chain, islice, repeat
@@ -302,8 +300,8 @@ def shown_key(key: Any) -> Value:
 
 @has_compiled
 def array(values: list[Value]) -> Table:
-    """Make a table with the elements 1, 2, 3 ... There must be no nil among them. Hot: each run of a script makes KEYS
-    and ARGV."""
+    """Make a table with the elements 1, 2, 3 ... There must be no nil among them. Each run of a script calls this for
+    KEYS and ARGV."""
     count = len(values)
     if count == 1:
         return Table({1.0: values[0]}, 1)
@@ -414,7 +412,7 @@ class Runtime:
         self._first_place = FIRST_SLICE_STEPS - self._sliced
 
     def begin(self, steps_max: int, seed: int, rules: Rules = RULES) -> None:
-        """Begin the run of a script. Hot."""
+        """Begin the run of a script."""
         if self._needs_reset or rules is not self.rules:
             self._reset(rules)
             self._set_limits(steps_max)

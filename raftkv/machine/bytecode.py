@@ -1,8 +1,6 @@
 """What the bytecode of a function says about its names. Opcodes differ between versions of Python, but the answers must
 not, because the members of a cluster may run different ones."""
 
-from __future__ import annotations
-
 import dis
 from collections.abc import Iterator
 from itertools import dropwhile, pairwise
@@ -41,6 +39,13 @@ def only_stored_in(code: CodeType, parameter: str) -> str | None:
             if not each.opname.startswith(_MOVING_OPCODES):
                 break
     return None
+
+
+def attributes_of_self(code: CodeType) -> set[str]:
+    """Return the attributes that a method reads from its first parameter."""
+    first = list(code.co_varnames[: min(code.co_argcount, 1)])
+    loads = (pair for pair in pairwise(_instructions(code)) if pair[1].opname == "LOAD_ATTR")
+    return {load.argval for owner, load in loads if first and _loaded(owner, code)[-1:] == first}
 
 
 def is_passed_on(code: CodeType, parameter: str) -> bool:

@@ -1,13 +1,14 @@
 """The optional interface for invalidations and keyspace notifications (`StateMachine.changes_part`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from typing import ClassVar, Final
 
 from raftkv.errors import Unsupported
 
 __all__ = ["Changes"]
+
+NOTIFICATIONS_SETTING: Final = "redis.notify_keyspace_events"
+"""The shared setting from which the front end takes the `flags` of `Changes.report_events`."""
 
 
 class EveryKey:

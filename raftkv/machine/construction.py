@@ -3,11 +3,11 @@
 They are kept outside the machine: they may be secrets, and a machine may put all its attributes into snapshots.
 """
 
-from __future__ import annotations
-
 import inspect
 import weakref
 from typing import Any, Final
+
+from raftkv.machine.declared.annotations import bare_signature
 
 _arguments: Final[dict[int, tuple[tuple[Any, ...], dict[str, Any]]]] = {}
 """By `id`, because a machine need not be hashable."""
@@ -21,7 +21,7 @@ def note_arguments(machine: object, positional: tuple[Any, ...], named: dict[str
 
 def signature_of(kind: type[Any]) -> inspect.Signature:
     """Return the parameters of `__init__`, without `self`."""
-    _, *parameters = inspect.signature(kind.__init__).parameters.values()
+    _, *parameters = bare_signature(kind.__init__).parameters.values()
     return inspect.Signature(parameters)
 
 

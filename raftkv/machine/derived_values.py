@@ -11,8 +11,6 @@ the order of statements is ignored. So in doubt, a value counts as derived.
 Attributes and global variables have their plain names, as in `used_names.py`. Local variables have a prefix.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import linecache
@@ -24,6 +22,7 @@ from types import FunctionType, ModuleType
 from typing import Final, NamedTuple
 
 from raftkv.machine.bytecode import global_variables, is_passed_on, loaded_attributes, names_in, only_stored_in
+from raftkv.machine.declared.annotations import bare_signature
 from raftkv.machine.used_names import Methods, functions_named, is_namespace, names_reached
 from raftkv.machine.user_code import is_user_module
 
@@ -62,7 +61,7 @@ class _Function:
         self._function, self._methods = function, methods or {}
         self._reaches_machine = methods is not None
         self._code = code = function.__code__
-        self._parameters = list(inspect.signature(function, follow_wrapped=False).parameters)
+        self._parameters = list(bare_signature(function, follow_wrapped=False).parameters)
         self._self = code.co_varnames[0] if code.co_argcount else ""
         self._globals = global_variables(code)
 
@@ -74,7 +73,10 @@ class _Function:
         return name if name in self._globals else f"{id(self._function)}:{name}"
 
     def flows(self, bases: list[_Function]) -> Iterator[_Flow]:
-        """`bases`: the constructors that follow this one in the MRO."""
+        """Yield the flows of values within this constructor.
+
+        `bases`: the constructors that follow this one in the MRO.
+        """
         if not is_user_module(self._function.__module__ or ""):
             yield _Flow(set(map(self.variable, self._parameters)), {ANYTHING})
             return
@@ -115,7 +117,8 @@ class _Function:
             yield _Flow(self._sources(value), set(map(base.variable, parameters)))
 
     def _flows_without_source(self) -> Iterator[_Flow]:
-        """For example, `dataclass` generates its `__init__`."""
+        """Yield the flows that the bytecode shows. For example, the `__init__` that `dataclass` generates has no
+        source."""
         for name in self._parameters[1:]:
             attribute = only_stored_in(self._code, name)
             yield _Flow({self.variable(name)}, {attribute or ANYTHING})
@@ -154,7 +157,10 @@ class _Function:
     # ---- what a statement may change
 
     def _changed(self, node: ast.AST, seen: set[FunctionType]) -> Iterator[str]:
-        """`seen`: the functions whose changes are already included."""
+        """Yield the variables and attributes that `node` may change.
+
+        `seen`: the functions whose changes are already included.
+        """
         match node:
             case ast.Raise() | ast.Assert() | ast.comprehension():  # the variable of a comprehension is its own
                 return
@@ -263,7 +269,10 @@ def _may_hold_values(value: object) -> bool:
 
 
 def _definition_of(function: FunctionType) -> ast.FunctionDef | None:
-    """None: there is no source file. Only some versions of Python keep other source, such as that of `python -c`."""
+    """Return the syntax tree of a function.
+
+    None: there is no source file. Only some versions of Python keep other source, such as that of `python -c`.
+    """
     code = function.__code__
     lines = [] if code.co_filename.startswith("<") else linecache.getlines(code.co_filename, function.__globals__)
     with suppress(SyntaxError):  # the file was edited after its import

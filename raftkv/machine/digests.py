@@ -3,8 +3,6 @@
 The sum detects divergence from bugs and faulty RAM. It is not meant to resist deliberate collisions.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """Copies the arguments of a durable effect. User code may change them, but a retry and the outbox need them again."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -9,8 +9,6 @@ In the log and between members, the context stands before the command's own argu
 lists, so a plain GET or SET needs no envelope. The handlers of the wrappers are in `redis/machine.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final
@@ -64,7 +62,9 @@ class SessionStamp(msgspec.Struct, frozen=True, gc=False):
 
 
 class Envelope(msgspec.Struct, gc=False):
-    """argv: the command that the state machine executes.
+    """A command, and the context that its wrappers carry.
+
+    argv: the command that the state machine executes.
 
     session: the exactly-once session. Only this part comes from the client.
     origin: the ticket of a client that does not want invalidations for its own writes. 0: any other client.
@@ -183,12 +183,22 @@ def _read_wrapper(envelope: Envelope, name: bytes, argument: bytes) -> None:
 
 
 def unwrap(command: list[bytes]) -> list[bytes]:
-    """Return `Envelope.argv`, without making the envelope. Hot."""
+    """Return `Envelope.argv`, without the cost of making the envelope."""
     if len(command) > 3 and command[0].lower() == _ONCE:
         command = command[3:]
     while len(command) > 2 and command[0] in WRAPPERS:
         command = command[2:]
     return command
+
+
+def as_provisional(watch: list[bytes]) -> list[bytes]:
+    """Encode a WATCH with `Envelope.is_provisional`, without making the envelope."""
+    return [PROVISIONAL, b"", *watch]
+
+
+def is_provisional(command: list[bytes]) -> bool:
+    """Whether the command comes from `as_provisional`."""
+    return len(command) > 2 and command[0] == PROVISIONAL
 
 
 def client_commands(command: list[bytes], database: int) -> Iterator[tuple[Envelope, int]]:
@@ -222,13 +232,13 @@ _CACHED_BYTES_MAX: Final = 128 * 1024
 
 
 def as_routed(commands: list[list[bytes]]) -> list[list[bytes]]:
-    """Return the commands without an outer wrapper that has no effect on their route, such as permissions. Hot."""
+    """Return the commands without an outer wrapper that has no effect on their route, such as permissions."""
     return [argv[2:] if len(argv) > 2 and argv[0] in _ROUTED_LIKE_INNER else argv for argv in commands]
 
 
 def queued_together(transactions: list[list[bytes]]) -> _WithDatabases | None:
     """Return all that these EXECs without wrappers contain, as commands with their databases. A watched key becomes a
-    WATCH. None: one of them is empty, or no such EXEC. Hot.
+    WATCH. None: one of them is empty, or no such EXEC.
 
     Routing asks several times for the same batch, so the result is cached. Callers must not modify it."""
     if not transactions or transactions[0][:1] != [EXEC]:
@@ -270,8 +280,13 @@ def transaction_in(argv: list[bytes]) -> WatchedTransaction | None:
     return Envelope(argv).transaction()
 
 
+def is_transaction(argv: list[bytes]) -> bool:
+    """Whether this is a transaction without any other wrapper."""
+    return len(argv) == 2 and argv[0] == EXEC
+
+
 def transaction_positions(commands: list[list[bytes]]) -> list[int]:
-    """Hot."""
+    """Return the positions of the commands for which `is_transaction` holds."""
     return [position for position, argv in enumerate(commands) if len(argv) == 2 and argv[0] == EXEC]
 
 
@@ -302,7 +317,10 @@ def inside_once(command: list[bytes]) -> list[bytes]:
 
 
 def effects_command(effects: bytes, argv: list[bytes]) -> list[bytes]:
-    """`effects`: the `GroupEffects` of the command `argv`, in MessagePack."""
+    """Return the internal command that carries a command's effects in place of the command.
+
+    `effects`: the `GroupEffects` of the command `argv`, in MessagePack.
+    """
     return [EFFECTS, effects, argv[0]]
 
 

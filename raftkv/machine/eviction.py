@@ -4,8 +4,6 @@ The leader decides how many bytes to free (`replica/parts/eviction.py`), and its
 replicated as a command, so all members evict the same data although their access statistics differ.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import ClassVar, Final

@@ -3,8 +3,6 @@
 Only the Redis machine knows the answers (`redis/inspection.py`). These are the ones that are safe for any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -28,7 +26,7 @@ class Speculation:
     """Finds writes that change nothing (`replica/speculation.py`)."""
 
     def is_candidate(self, commands: list[list[bytes]]) -> bool:
-        """Whether to try the commands of a write request as reads. Hot."""
+        """Whether to try the commands of a write request as reads."""
         return False
 
     def read(self, context: Any, commands: list[list[bytes]]) -> list[Reply] | None:

@@ -4,8 +4,6 @@ Clients cannot send these commands, because no command table has them. If a clie
 internal command from the queued ones. Those that contain other commands are made and read by `envelope.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -19,25 +17,49 @@ WATCH: Final = b"WATCH"
 MALFORMED: Final = Error("ERR malformed transaction; nothing was carried out")
 """The reply to an internal EXEC that cannot be decoded."""
 
-WatchStamp = tuple[int, bytes, int]
-"""(database, key, stamp). The stamp is the version that WATCH replied: see `redis/engine/watches.py`."""
+
+class KeyCondition(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """An option of a client's EXEC: IFEQ or IFNE with its text, NX, or XX."""
+
+    option: bytes
+    text: bytes = b""
+
+
+WatchStamp = tuple[int, bytes, int | KeyCondition]
+"""(database, key, stamp). The stamp is the version that WATCH replied: see `redis/engine/watches.py`. A condition takes
+its place, so that its key is routed, locked and checked like a watched one."""
+
+
+class PinnedLimits(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The limits that CONFIG SET can change: `ScriptStore.steps_max` and `Keyspace.extension_settings`.
+
+    stream: the value of `notify-stream`, whose entries take steps of a script.
+    """
+
+    steps_max: int | None
+    extension_settings: dict[str, int]
+    stream: bytes
 
 
 class Pin(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The times and the seed that a transaction has instead of those of its entry (`redis/pinning.py`)."""
+    """The times, the seed and the limits that a transaction has instead of those of its entry (`redis/pinning.py`).
+
+    limits: None before PINNED_LIMITS_SINCE.
+    """
 
     time_ms: int
     date_ahead_ms: int
     date_lag_ms: int
     script_time_us: int
     seed: int
+    limits: PinnedLimits | None = None
 
 
 class WatchedTransaction(msgspec.Struct, array_like=True):
     """The argument of the internal command EXEC.
 
     databases: position in `commands` -> number of its database, if that is not 0.
-    watched: the transaction is executed only if none of these keys has changed.
+    watched: the transaction is executed only if none of these keys has changed, and all conditions hold.
     """
 
     commands: list[list[bytes]]
@@ -56,12 +78,15 @@ def exec_command(
     """Make the internal command for a transaction. Its reply is the array of replies, or NULL_ARRAY if a watched key
     has changed."""
     fields = commands, databases, watched
-    return [EXEC, _encode(fields if pin is None else (*fields, pin))]  # older members have no such field
+    if pin is None:  # older members have no such field
+        return [EXEC, _encode(fields)]
+    # A vote stores these bytes, so until the pin has limits, they must be those of 0.17.0.
+    return [EXEC, _encode((*fields, pin if pin.limits is not None else msgspec.structs.astuple(pin)[:-1]))]
 
 
 def keeping_watches(watched: list[WatchStamp]) -> list[WatchStamp]:
     """Mark watches that EXEC is to check without releasing them. The mark is a negative stamp."""
-    return [(database, key, -stamp) for database, key, stamp in watched]
+    return [(database, key, -abs(stamp) if isinstance(stamp, int) else stamp) for database, key, stamp in watched]
 
 
 def watch_command(keys: list[bytes]) -> list[bytes]:
@@ -102,7 +127,7 @@ COPY_KEYS: Final = b"COPYKEYS"
 class KeyNeed(msgspec.Struct, array_like=True, frozen=True):
     """What a command has to know of a key, beside its type and TTL.
 
-    ends: this many elements from each end of a list or sorted set. names: members of a set, or groups of a stream.
+    ends: this many elements from each end of a list or sorted set. names: members, or groups of a stream.
     """
 
     is_whole: bool = False
@@ -116,7 +141,7 @@ class KeyNeed(msgspec.Struct, array_like=True, frozen=True):
 
 
 class CommandNeeds(msgspec.Struct, array_like=True, frozen=True):
-    """position: of the command in its transaction. keys: those in one group."""
+    """What one command needs of its keys. position: of the command in its transaction. keys: those in one group."""
 
     position: int
     keys: dict[bytes, KeyNeed]

@@ -1,7 +1,5 @@
 """A *low-level* machine is a user's own `StateMachine`. raftkv sees its state only through its callbacks."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import NamedTuple
 

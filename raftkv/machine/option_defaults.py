@@ -4,8 +4,6 @@ Numbers, booleans and choices are replicated, unless they are evidently local. T
 secret cannot be taken out of logs and archives again.
 """
 
-from __future__ import annotations
-
 import typing
 from decimal import Decimal
 from enum import Enum

@@ -9,8 +9,6 @@ A read that follows a write on its connection joins that write's entry, so that 
 `Machine` and the Redis machine tell the two kinds apart themselves.
 """
 
-from __future__ import annotations
-
 from itertools import groupby
 
 from raftkv.commands.command import Kind
@@ -56,7 +54,7 @@ def _read(machine: StateMachine, meter: Meter, context: Context, position: int, 
     )
     try:
         return checked_replies("handle_read", meter.run_client_read(machine.handle_read, reading, [argv]), 1)[0]
-    except (Fatal, MemoryError):
+    except Fatal, MemoryError:
         raise
     except Exception as error:
         meter.on_raised("read", error)

@@ -8,8 +8,6 @@ Queries and abandoned builds also leave fragmented memory behind. As RSS exceeds
 builds stop first, then queries, and only then do the data pay for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import inf
@@ -56,7 +54,9 @@ class Charge:
 
 
 class QueryMemory:
-    """limit_bytes: `maxmemory`, the automatic limit, or 0. used_bytes: what counts towards it, including the queries.
+    """Accounts for the memory that queries reserve.
+
+    limit_bytes: `maxmemory`, the automatic limit, or 0. used_bytes: what counts towards it, including the queries.
     resident_room_bytes: how far RSS is below its usual bound. default_bytes: the budget without a limit.
     """
 

@@ -4,8 +4,6 @@
 which may be stale.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 A script may write keys that it does not declare. Without this report, the leader checks every queue after each script.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import msgspec

@@ -4,8 +4,6 @@ A module counts as the user's if it is in the package of a given one, or is not 
 stands, also in a function that has not run yet, so the result does not depend on what a member has done so far.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib.util
 import sys
@@ -30,14 +28,14 @@ def imported_sources(modules: Collection[str]) -> dict[str, str]:
     """Return name -> source of the modules that `modules` import."""
     packages = set(map(package_of, modules))
     sources, seen = {}, set(modules)
-    pending = [each for name in modules for each in _imports_of(name)]
+    pending = [each for name in modules for each in imports_of(name)]
     while pending:
         name = pending.pop()
         if name not in seen and _is_own(package_of(name), packages):
             seen.add(name)
             if source := _source_of(name):
                 sources[name] = source
-                pending += _imports_of(name)
+                pending += imports_of(name)
     return sources
 
 
@@ -52,7 +50,10 @@ def _is_own(package: str, own_packages: Collection[str]) -> bool:
 
 @cache
 def _spec_of(name: str) -> ModuleSpec | None:
-    """None: there is no such module. `importlib.util.find_spec` would import the packages around it."""
+    """Find a module without importing anything.
+
+    None: there is no such module. `importlib.util.find_spec` would import the packages around it.
+    """
     parent, _, _ = name.rpartition(".")
     if not parent:
         with suppress(ValueError):  # it has no spec, as `__main__` of a script
@@ -65,7 +66,7 @@ def _spec_of(name: str) -> ModuleSpec | None:
 
 @cache  # a later incarnation runs the imported code, even if the file has changed
 def _source_of(name: str) -> str:
-    """Empty for a module without a Python file."""
+    """Return the source text of a module. Empty for a module without a Python file."""
     spec = _spec_of(name)
     path = spec.origin if spec else getattr(sys.modules.get(name), "__file__", None)
     if path and path.endswith(".py"):
@@ -75,7 +76,8 @@ def _source_of(name: str) -> str:
 
 
 @cache
-def _imports_of(name: str) -> list[str]:
+def imports_of(name: str) -> list[str]:
+    """Return the modules that the source of a module may import."""
     spec = _spec_of(name)
     package = name if spec and spec.submodule_search_locations is not None else name.rpartition(".")[0]
     with suppress(SyntaxError, ValueError):

@@ -21,14 +21,12 @@ Strict mode makes a machine about ten times slower. Use it during development, o
 nothing is slower.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable
 from functools import wraps
 from types import FrameType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftkv.errors import NonDeterministic
 from raftkv.machine.declared.pydantic_models import native_factories
@@ -36,6 +34,9 @@ from raftkv.machine.interface import StateMachine
 
 GUARDED: Final = ("handle_write", "handle_read", "is_command", "handle_system_write")
 """The methods that strict mode watches."""
+
+REPLICATED: Final = ("handle_write", "handle_system_write")
+"""The same for a `Machine`. Only entries without an outcome call these."""
 
 CLOCK: Final = "context.time_ms (in a read: context.now_ms), or context.date_ms for a date; in an extension, db.date_ms"
 CHANCE: Final = "context.random, which is the same on every member (a read must do without); in an extension, db.random"
@@ -68,22 +69,21 @@ _LOCAL_WORK: Final = (
     "raftkv.redis.extensions.views.",
 )
 DATES: Final = ("now", "utcnow", "today")
-_Machine = TypeVar("_Machine", bound=StateMachine)
 
 
-def watch(machine: _Machine) -> _Machine:
+def watch[Machine: StateMachine](machine: Machine, *, has_outcomes: bool = False) -> Machine:
     """Guard the machine from now on, and return it. Its methods raise NonDeterministic at a forbidden call."""
-    for name in GUARDED:
-        guarded = _guarded(f"{type(machine).__name__}.{name}", getattr(machine, name))
-        object.__setattr__(machine, name, guarded)  # a declared machine accepts only declared state otherwise
+    for name in REPLICATED if has_outcomes else GUARDED:
+        method = guarded(f"{type(machine).__name__}.{name}", getattr(machine, name))
+        object.__setattr__(machine, name, method)  # a declared machine accepts only declared state otherwise
     return machine
 
 
-def _guarded(where: str, method: Callable[..., Any]) -> Callable[..., Any]:
+def guarded(where: str, method: Callable[..., Any]) -> Callable[..., Any]:
     """Return `method` with a guard. `where` names the method in the error."""
 
     @wraps(method)
-    def guarded(*arguments: Any, **named: Any) -> Any:
+    def call(*arguments: Any, **named: Any) -> Any:
         found: list[NonDeterministic] = []
 
         def on_call(frame: FrameType, event: str, called: Any) -> None:
@@ -102,7 +102,7 @@ def _guarded(where: str, method: Callable[..., Any]) -> Callable[..., Any]:
                 raise found[0]
         return result
 
-    return guarded
+    return call
 
 
 def _is_local_work(frame: FrameType | None) -> bool:

@@ -5,8 +5,6 @@ plain commands and reads. The *replicated* one answers the commands of log entri
 PUBLISH replies. The leader updates it in front of these commands (`replica/subscriber_updates.py`).
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable
 from itertools import filterfalse

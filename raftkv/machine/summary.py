@@ -1,8 +1,6 @@
 """Describe the commands of a log entry for an operator: their names, first keys and sizes. Values are left out, because
 the text goes into logs and reports."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -9,8 +9,6 @@ That call names no blocked clients, because the machine would serve them in the 
 See docs/decisions/state-machines.md#transactions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import takewhile
 
@@ -59,7 +57,7 @@ def write_unwrapped(
 def _write_transaction(
     execute: Execute, machine: StateMachine, meter: Meter, context: Context, argv: list[bytes]
 ) -> Reply:
-    """`context`: that of the EXEC alone."""
+    """Execute the commands of one EXEC, and return its reply. `context`: that of the EXEC alone."""
     transaction = transaction_in(argv)
     assert transaction is not None
     context.waiters = ()

@@ -8,8 +8,6 @@ A machine without snapshots, or one that wraps the Redis machine and hides its `
 commands keep their writes (`Context.can_undo`).
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from contextlib import AbstractContextManager
@@ -18,20 +16,38 @@ from typing import Final
 import msgspec
 
 WRITES_UNDONE: Final = "Its writes were undone."
-"""The end of each `Undone.error`. By it, a member of another shard learns what its client has caused."""
+"""The end of each `Undone.error`."""
 
 
 class Undone(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The command of an entry that is refused. It follows from the log alone, so all members find the same.
 
     attempt: its number among the entry's commands that can be undone, as the machine counts them.
-    error: the text of its reply.
+    reason: the start of its error, which names the limit and the remedy.
     subject: its name for the operator, such as "script" and a SHA-1.
     """
 
     attempt: int
-    error: str
+    reason: str
     subject: str
+
+    @property
+    def error(self) -> str:
+        return f"{self.reason} {WRITES_UNDONE}"
+
+
+class UndoableCall(msgspec.Struct, frozen=True, gc=False):
+    """A command that can be undone, as the cooldowns see it (`replica/undo_limits.py`).
+
+    script: equal for all calls of one script, function or extension's command, and for all transactions with the same
+        command names.
+    keys: those that it names.
+    is_new: whether it runs a script that has never finished, as far as this member knows.
+    """
+
+    script: Hashable
+    keys: tuple[bytes, ...]
+    is_new: bool
 
 
 class UndoNeeded(BaseException):
@@ -55,6 +71,5 @@ class Undoing(ABC):
         this member has, such as an index, must notice none of this."""
 
     @abstractmethod
-    def call_of(self, argv: list[bytes]) -> Hashable | None:
-        """Return a value that is equal for all calls of one script, or of one sequence of commands, with the same keys.
-        None: this command is never undone."""
+    def call_of(self, argv: list[bytes]) -> UndoableCall | None:
+        """Describe a command for the cooldowns. None: it is never undone."""

@@ -3,8 +3,6 @@
 The search does not enter the standard library, so that its result is the same on every version of Python.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Iterable, Iterator

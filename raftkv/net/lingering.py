@@ -7,8 +7,6 @@ until the client closes it, with only its sending side shut down, and its input 
 An idle client does not notice the end of its connection, so nobody waits for it.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress
@@ -29,7 +27,10 @@ _DISCARDED_BYTES_AT_ONCE: Final = 1024 * 1024
 
 
 class _Socket(msgspec.Struct, eq=False):
-    """has_input: the client has sent something that will not be answered, so it may not have begun to read yet."""
+    """A connection that is being closed.
+
+    has_input: the client has sent something that will not be answered, so it may not have begun to read yet.
+    """
 
     sock: socket.socket
     has_input: bool
@@ -45,7 +46,10 @@ class _Socket(msgspec.Struct, eq=False):
         return now_ms - self.last_active_ms < IDLE_MS or self.is_undelivered
 
     def is_done(self, now_ms: int) -> bool:
-        """Raises OSError if the connection is broken."""
+        """Stop sending, discard any input, and return whether the socket may be closed.
+
+        Raises OSError if the connection is broken.
+        """
         if not self.is_shut_down:
             self.is_shut_down = True
             self.sock.shutdown(socket.SHUT_WR)

@@ -5,8 +5,6 @@ wait in the kernel's queue instead of being refused, and no other process can ta
 connections on duplicates of these sockets.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Callable
@@ -14,6 +12,7 @@ from typing import Any, NoReturn
 
 import trio
 
+from raftkv.addresses import join_address
 from raftkv.errors import ConfigError, Unavailable
 from raftkv.forking import close_on_fork
 from raftkv.net.event_loop import EventLoop
@@ -21,7 +20,7 @@ from raftkv.net.rate_limit import RateLimit
 from raftkv.portable import require_supported_system
 from raftkv.portable.polling import ARRIVED
 from raftkv.portable.sockets import set_keepalive, set_no_delay
-from raftkv.settings import OPTIONAL_HOST, Settings, join_address
+from raftkv.settings import OPTIONAL_HOST, Settings
 
 BACKLOG = 4096
 ACCEPTS_AT_ONCE_MAX = 1000
@@ -77,7 +76,7 @@ class Listeners:
         return [trio.SocketListener(_duplicate(listener)) for listener in self._peers]
 
     def http(self) -> list[trio.SocketListener]:
-        """Empty if there is no HTTP port."""
+        """Return trio listeners on duplicates of the HTTP port's sockets. Empty if there is no HTTP port."""
         return [trio.SocketListener(_duplicate(listener)) for listener in self._http]
 
     def close_clients(self) -> None:
@@ -173,7 +172,7 @@ class _Acceptor:
         # A new socket may reuse the descriptor of one that this pass has closed, and must not get its events.
         self._event_loop.call_soon(self)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         for _ in range(ACCEPTS_AT_ONCE_MAX):
             try:
                 connection, _address = self._listening.accept()

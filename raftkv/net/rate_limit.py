@@ -1,7 +1,5 @@
 """A limit for log lines that unauthenticated clients can cause as often as they like."""
 
-from __future__ import annotations
-
 from typing import Final
 
 SELDOM_MS: Final = 10_000

@@ -1,8 +1,6 @@
 """Limits of worker threads. trio's default limiter belongs to effects and to the embedding program, whose slow calls
 may take all its threads. So raftkv's own work never uses it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio
@@ -11,7 +9,7 @@ THREADS_MAX: Final = 40
 
 
 class ThreadLimit:
-    """For one kind of work. Each trio run gets a limiter of its own."""
+    """Limits the threads for one kind of work. Each trio run gets a limiter of its own."""
 
     def __init__(self, threads: int = THREADS_MAX) -> None:
         self._threads = threads

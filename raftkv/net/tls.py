@@ -7,8 +7,6 @@ and writes memory (`ssl.MemoryBIO`), and this file moves the bytes.
     event loop  <-- recv, send: data -->  OpenSSL  <-- encrypted records in memory -->  socket
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

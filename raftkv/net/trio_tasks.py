@@ -4,8 +4,6 @@ A task needs the thread when it is runnable, which an instrument reports; when i
 descriptor readable; or when it reaches a deadline. Signals and calls from other threads count as I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Self
 

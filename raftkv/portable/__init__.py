@@ -9,11 +9,9 @@ client library and the tools that ask a member work.
     resources.py     the clock, memory, CPUs and open files of this process
     children.py      processes that end with their parent
     command_line.py  hides passwords from the process list
-    interpreter.py   the command that starts Python
+    interpreter.py   the options of Python, and the command that starts it
     numpy_import.py  imports numpy if the CPU can run it
 """
-
-from __future__ import annotations
 
 import select
 import sys

@@ -4,8 +4,6 @@ Linux does this itself (PR_SET_PDEATHSIG). Elsewhere, a shell in the child's pro
 and kills the group when the pipe closes. It belongs to that group, so the group's id cannot have been reused.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

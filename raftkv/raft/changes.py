@@ -21,8 +21,6 @@ A learner with the address of another member replaces this member: one change gi
 the other one. The leader waits for that until the other one is silent, so it never drops a member that is connected.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.errors import HandingOver, NotLeader, UnstableConfig, UnstableLeader
@@ -33,7 +31,7 @@ from raftkv.raft.state import CatchUpRound, RaftState, Role
 
 
 def propose(state: RaftState, target: Membership) -> int:
-    """See `Node.propose_membership`."""
+    """Begin to change the members to `target`. `Node.propose_membership` describes the result and the errors."""
     if state.role is not Role.LEADER:
         raise NotLeader(state.leader_id)
     if state.transferring is not None:
@@ -56,6 +54,7 @@ def on_heartbeat_due(state: RaftState) -> None:
 
 
 def _notify_removed(state: RaftState) -> None:
+    """Stop replicating to each removed member once it knows of its removal, or its time limit has passed."""
     if not state.membership_is_committed:
         return
     for peer, notice in list(state.being_removed.items()):
@@ -80,14 +79,15 @@ def _promote_learners(state: RaftState) -> None:
 
 
 def _replaced_by(membership: Membership, learners: list[int]) -> set[int]:
+    """Return the members that these learners replace, because they have the same addresses."""
     addresses = membership.addresses
     taken = {addresses[learner] for learner in learners if learner in addresses}
     return {member for member, address in addresses.items() if address in taken} - set(learners)
 
 
 def _has_caught_up(state: RaftState, peer: int) -> bool:
-    """Whether a learner has finished its round in time. It must have answered during the round: old news does not
-    count."""
+    """Whether a learner has finished its round in time. If it was too slow, begin another round. The learner must have
+    answered during the round, because it may have failed since an earlier answer."""
     progress, now_ms = state.progress[peer], state.now_ms
     round_ = state.catching_up.setdefault(peer, CatchUpRound(state.log.last_index, now_ms))
     if progress.match < round_.index or progress.heard_ms <= round_.begun_ms:

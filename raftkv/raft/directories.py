@@ -15,8 +15,6 @@ nothing of them: a wiped member, or the old process of a member that was rebuilt
 A copy of a directory has the token of the original, so it is told apart only once the member has been rebuilt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 
@@ -52,8 +50,8 @@ def unlisted_tokens(state: RaftState, linked: Collection[int]) -> dict[int, int]
 def list_tokens(state: RaftState, linked: Collection[int]) -> None:
     """Leader: append a membership with the `unlisted_tokens`, unless another change is in progress.
 
-    It also waits for a quorum that can commit the entry. A volume may only be unmounted, and its member must count
-    again when it returns."""
+    It also waits until a quorum answers that could commit the entry. A volume may only be unmounted, and its member
+    must count again when it returns."""
     present, unlisted = state.membership, unlisted_tokens(state, linked)
     answering = {*linked}.difference(state.uncounted, silent_members(state))
     if unlisted and state.membership_is_committed and not present.is_joint and are_enough(state.voter_sets, answering):

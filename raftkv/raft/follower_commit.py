@@ -30,8 +30,6 @@ announced entries can be in that state, so `RaftState.commit_bound` covers all a
 A lease lets the leader read without asking anybody, so a leader with leases announces nothing.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.membership import are_enough
 from raftkv.raft.messages import Append, HeartbeatReply
 from raftkv.raft.state import RaftState
@@ -61,6 +59,7 @@ def announce(state: RaftState, peer: int) -> int:
 
 
 def on_link_reset(state: RaftState, peer: int) -> None:
+    """Note that the announcements to `peer` were made on an earlier link, so its answers no longer settle them."""
     announcements = state.announcements
     announcements.on_earlier_link = max(announcements.on_earlier_link, announcements.sent.pop(peer, 0))
 

@@ -19,8 +19,6 @@ Only the newest entries are in memory (the *tail*). `read_stored` reads older on
 was synced, and nothing else, so that the core stays deterministic.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 
@@ -69,7 +67,7 @@ class Log:
         self._read_stored = read_stored
 
     def check(self) -> None:
-        """Check the order of the positions. Called where a mistake in other code would show first."""
+        """Raise BrokenInvariant if the positions are out of order. Called when `commit` or `synced` advances."""
         if not (self.snapshot_index <= self.commit <= self.last_index and self.synced <= self.last_index):
             places = (
                 f"snapshot {self.snapshot_index}, commit {self.commit}, synced {self.synced}, last {self.last_index}"

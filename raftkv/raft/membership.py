@@ -13,8 +13,6 @@ each other.
 fewer voters than `min_majority` could decide nothing, so such a change is refused.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Container, Iterable, Mapping
 from typing import Final
@@ -72,7 +70,7 @@ class Membership(msgspec.Struct, array_like=True, frozen=True):
 
     def encode(self) -> bytes:
         """Equal memberships give equal bytes, because `_following` sorts the addresses by id. Without tokens, these
-        are the bytes of release 0.16.0."""
+        are the bytes of releases before 0.17.0."""
         fields = msgspec.structs.astuple(self)
         return _encoder.encode(fields if self.tokens or self.retired else fields[:-2])
 
@@ -108,6 +106,7 @@ def last_step(joint: Membership) -> Membership:
 
 
 def _following(now: Membership, then: Membership) -> Membership:
+    """Complete `then` as the successor of `now`, with its addresses, removed ids and tokens."""
     members = then.members
     addresses = {**now.addresses, **then.addresses}
     return msgspec.structs.replace(

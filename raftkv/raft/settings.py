@@ -1,7 +1,5 @@
 """The settings that the consensus core needs. `raftkv/settings.py` explains each under the same name."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.settings import DEFAULTS

@@ -1,11 +1,9 @@
-"""A stop after which this member has no entry that others have applied, and that it has not.
+"""A clean stop that leaves no entry in this member's log which others have applied, and this member has not.
 
-A member with user code needs that, because it would execute such an entry at its next start, perhaps with edited code.
-Under load, a follower always has one: it learns of a commit together with the next entry. So a stopping follower takes
-no more entries (`RaftState.is_stopping`), and stays until the ones that it has are committed.
+A member with user code would execute such an entry at its next start, perhaps with edited code, and so with another
+result. Under load, a follower always has such an entry, because it learns of a commit together with the next entry. So
+a stopping follower takes no more entries (`RaftState.is_stopping`), and stays until its own log is committed.
 """
-
-from __future__ import annotations
 
 from collections.abc import Container
 

@@ -9,8 +9,6 @@ leader whose own disk does not answer. The latter could still commit by the disk
 nothing.
 """
 
-from __future__ import annotations
-
 from raftkv.errors import NotLeader, NotVoter
 from raftkv.raft.election import become_candidate, become_follower
 from raftkv.raft.messages import TimeoutNow
@@ -18,7 +16,7 @@ from raftkv.raft.state import RaftState, Role
 
 
 def start(state: RaftState, target: int | None) -> None:
-    """See `Node.transfer_leadership`."""
+    """Begin to hand over to `target`, or to the best successor (`Node.transfer_leadership`)."""
     if state.role is not Role.LEADER:
         raise NotLeader(state.leader_id)
     if target is None:
@@ -49,7 +47,7 @@ def hand_over_when_equal(state: RaftState) -> None:
     assert target is not None
     assert target in state.voter_peers
     if not state.transfer_told and state.progress[target].match == state.log.last_index:
-        state.lease_is_over = True
+        state.lease_is_over = True  # the target's election waits for no lease
         state.send(target, TimeoutNow(state.term))
         state.transfer_told = True
 

@@ -14,8 +14,6 @@ databases are flushed or swapped. With several groups, each has a stream in a da
 (`stream_database`). A group without one counts its events as lost.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache
@@ -102,7 +100,7 @@ def stream_keys(keyspace: Keyspace) -> set[tuple[int, bytes]]:
 def _home(keyspace: Keyspace) -> int | None:
     """Return the database of the stream. None: this group has no whole database for it."""
     number = keyspace.stream_database
-    return None if number in keyspace.elsewhere or number in keyspace.spread else number
+    return None if number in keyspace.elsewhere or number in keyspace.sharded else number
 
 
 # CONFIGURE
@@ -143,8 +141,10 @@ def use_setting(keyspace: Keyspace, setting: StreamSetting) -> None:
 
 def count(keyspace: Keyspace, units: int) -> None:
     """Count work for the stream. It can end a script, and defer later commands. It must not count for a transaction,
-    whose last commands would then be refused after the first ones were executed."""
-    (keyspace.budget if keyspace.is_scripting else keyspace.entry_budget).add(units)
+    whose last commands would then be refused after the first ones were executed. Nor may it end a script in a commit
+    whose dry run has not counted it."""
+    counts_for_script = keyspace.is_scripting and not keyspace.is_stream_new
+    (keyspace.budget if counts_for_script else keyspace.entry_budget).add(units)
 
 
 def concerns_stream(keyspace: Keyspace, notifier: Notifier) -> bool:
@@ -215,15 +215,15 @@ def keeping_stream(handler: Handler) -> Handler:
         # After SWAPDB, a key of the same name in the other database would be in the way. So it stays, too.
         home = _home(keyspace)
         holders = [keyspace.databases[(home or 0) if number == _ALL_DATABASES else number] for number in numbers]
-        kept = [(each, each.fetch(name), each.expires.get(name)) for each in holders]
+        kept = [(each, each.fetch(name), each.expires.get(name), name in each.protected.members) for each in holders]
         reply = handler(db, argv)
         if reply is not OK or not numbers:
             return reply
-        if any(each.number == home and isinstance(value, Stream) for each, value, _ in kept):
-            for each, value, deadline_ms in kept:
+        if any(each.number == home and isinstance(value, Stream) for each, value, *_ in kept):
+            for each, value, deadline_ms, is_protected in kept:
                 each.remove(name)
                 if value is not None:
-                    place(each, name, value, deadline_ms, replace=True)
+                    place(each, name, value, deadline_ms, is_protected=is_protected)
         units = record(keyspace)
         _add(keyspace, name, [[b"event", event, b"key", b"", b"db", b"%d" % number] for number in numbers])
         count(keyspace, units + _ENTRY_COST * len(numbers))

@@ -1,6 +1,7 @@
 """Choose keys to delete when memory is full, as `maxmemory-policy` asks, and delete them.
 
-Only the leader chooses. Its choice is the internal command EVICT, which all members execute.
+Only the leader chooses. Its choice is the internal command EVICT, which all members execute. It spares the keys that
+BLESS protects.
 
 Redis draws some keys at random, and deletes the one that suits the policy best. A Python dict cannot draw keys. So this
 happens in three steps::
@@ -15,11 +16,9 @@ A listing serves until each of its keys was in a sample. By then a fifth of them
 A large table (`engine/tables.py`) can draw keys. It is not listed, and its share of each sample is drawn.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
-from itertools import islice, repeat
+from itertools import filterfalse, islice, repeat
 from math import ceil, gcd
 from operator import itemgetter
 from typing import Final, TypeGuard
@@ -231,7 +230,7 @@ class KeyEvictor(Evictor):
             while self._chosen:
                 rank, number, key = self._chosen.pop()
                 database = self._keyspace.databases[number]
-                if key in _candidates(database, self._only_expiring) and self._rank(database, key) == rank:
+                if _may_go(database, key, self._only_expiring) and self._rank(database, key) == rank:
                     return number, key
         return None
 
@@ -256,6 +255,8 @@ class KeyEvictor(Evictor):
         ]
         is_old = 2 * len(ranked) < sum(len(keys) for _, keys in sample)
         self._listing = None if is_old else listing
+        if any(self._keyspace.databases[number].protected for number, _ in sample):
+            ranked = [each for each in ranked if each[2] not in self._keyspace.databases[each[1]].protected.members]
         if spared := taken | stream_keys(self._keyspace):
             ranked = [each for each in ranked if each[1:] not in spared]
         if self._settings.eviction_policy.endswith("random"):
@@ -287,7 +288,8 @@ class _Listing:
             if _is_drawn(keys):
                 self._drawn.append((database, len(keys)))
             elif database.values:
-                self._keys[database.number] = [*keys]
+                protected = database.protected.members
+                self._keys[database.number] = [*(filterfalse(protected.__contains__, keys) if protected else keys)]
         self.length = length = sum(map(len, self._keys.values())) + sum(length for _, length in self._drawn)
         self._step = max(1, length // SAMPLE_KEYS)
         while gcd(self._step, 2 * 3 * 5 * 7 * 11) > 1:
@@ -324,8 +326,12 @@ def _some(database: Database, keys: Mapping[bytes, object], count: int) -> list[
 
 
 def _candidates(database: Database, only_expiring: bool) -> Mapping[bytes, object]:
-    """Return a mapping with all keys that may be deleted."""
+    """Return a mapping with all keys that the policy may delete, and protected ones."""
     return database.expires if only_expiring else database.values
+
+
+def _may_go(database: Database, key: bytes, only_expiring: bool) -> bool:
+    return key in _candidates(database, only_expiring) and key not in database.protected.members
 
 
 def _length(databases: Iterable[Database]) -> int:
@@ -399,8 +405,9 @@ def evict(db: Database, argv: list[bytes]) -> Reply:
         if 0 <= number < len(keyspace.databases):
             database = keyspace.databases[number]
             for key in keys:
-                # The leader has chosen before it applied the latest commands. One of them may have been PERSIST.
-                may_go = (not evicted.only_expiring or key in database.expires) and (number, key) not in spared
+                # The leader has chosen before it applied the latest commands. One may have been PERSIST or BLESS.
+                is_protected = key in database.protected.members or (number, key) in spared
+                may_go = not is_protected and (not evicted.only_expiring or key in database.expires)
                 if number in keyspace.locks and keyspace.is_locked(KeySet(number, [key])):
                     continue
                 if may_go and database.remove(key):

@@ -1,7 +1,5 @@
 """The Redis machine's answers to the questions of `machine/inspection.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ A member knows such an entry only for keys that it was asked about lately (`Data
 tells the last one that it has applied. So a failover, or forgetting, only makes the reader try again.
 """
 
-from __future__ import annotations
-
 from itertools import repeat
 from typing import Final
 
@@ -23,9 +21,10 @@ KEPT_MS: Final = 2000
 
 
 def last_change(db: Database, keys: list[bytes], *, is_first_round: bool) -> int | None:
-    """None: a key is locked, so it may have changed in the eyes of other groups."""
+    """Return an entry after which none of the keys has changed. None: a key is locked, so it may have changed in the
+    eyes of other groups."""
     keyspace = db.keyspace
-    if keyspace.write_locks.overlap(KeySet(db.number, keys), keyspace.spread):
+    if keyspace.write_locks.overlap(KeySet(db.number, keys), keyspace.sharded):
         return None
     if is_first_round and len(db.unchanged_since) > KEYS_MAX:
         db.forget_unchanged()

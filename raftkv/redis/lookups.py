@@ -5,8 +5,6 @@ often they were executed, and `count_missing` looks only at empty replies. All o
 up their keys once more (`counting`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import compress, count
 from operator import not_
@@ -47,6 +45,15 @@ def count_missing(
             missing += keyspace.databases[databases.get(position, 0)].peek_stored(argv[1]) is None
     meter.keys_missing += missing
     meter.keys_found -= missing  # `fields` adds all calls of these commands
+
+
+def missing_key(db: Database, argv: list[bytes], reply: Reply) -> Reply:
+    """Return the reply of a read whose key is missing. `count_missing` would overlook it, because it is not empty."""
+    meter = db.keyspace.meter
+    if argv[0].lower() in _NAMES and meter.counts(argv):
+        meter.keys_missing += 1
+        meter.keys_found -= 1
+    return reply
 
 
 def reads_one_key(spec: Command) -> bool:

@@ -21,10 +21,8 @@ other events for a released command need a new version of the machine.
 Redis has a letter for each class of events. The setting is made of these letters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
 import msgspec
@@ -39,11 +37,12 @@ from raftkv.redis.change_stream import WHOLE_DATABASES, concerns_stream, count, 
 from raftkv.redis.engine.database import Database, Handler, Keyspace
 from raftkv.redis.engine.notifier import IN_ALL, NOT_IN_ALL, KeyEvent, Notifier
 from raftkv.redis.engine.values import type_name
-from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE
+from raftkv.redis.engine.versions import REDIS_8_12_REPLIES_SINCE, REDIS_8_REPLIES_SINCE
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS, SET_OPTIONS, extended_options
 from raftkv.redis.types.hash import expiry_commands as hash_expiry
 from raftkv.redis.types.module.value import MODULE
 from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.set import expiry_commands as set_expiry
 
 MISSING: Final = "m"
 _OF_ANY_WRITE: Final = "noc"
@@ -156,8 +155,7 @@ def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[K
         for (number, key), types in notifier.touched.items()
     ]
     try:
-        is_too_late = name == b"set" and not changes[0].exists and not keyspace.is_before(REDIS_8_REPLIES_SINCE)
-        named = (_set_too_late if is_too_late else events_in(keyspace.registry)[name.decode()])(argv, changes)
+        named = _namer(keyspace, name, changes)(argv, changes)
         events: list[KeyEvent] = [
             (letter, event.encode(), change.number, change.key, _fields(notifier, event, argv) if letter == "h" else ())
             for letter, event, change in named
@@ -168,6 +166,15 @@ def _events(notifier: Notifier, keyspace: Keyspace, argv: list[bytes]) -> list[K
         keyspace.meter.on_raised("notifications", error)
         events = [("g", name, change.number, change.key, ()) for change in changes]
     return events + told
+
+
+def _namer(keyspace: Keyspace, name: bytes, changes: list[KeyChange]) -> Events:
+    """Return the function that names the events of a command in this version of the machine."""
+    if name == b"set" and not changes[0].exists and not keyspace.is_before(REDIS_8_REPLIES_SINCE):
+        return _set_too_late
+    if name in (b"lmovem", b"blmovem") and keyspace.is_before(REDIS_8_12_REPLIES_SINCE):
+        return partial(_lmove, rotation_pops_first=True)
+    return events_in(keyspace.registry)[name.decode()]
 
 
 def _fields(notifier: Notifier, event: str, argv: list[bytes]) -> Sequence[bytes]:
@@ -311,22 +318,32 @@ def _mpop(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
     return _changes(letter, event)(argv, changes)
 
 
-def _lmove(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
-    """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. The source and the target may be the same key. Then
-    LMOVEM sends the pop event before the push event, as in Redis."""
+def _lmove(argv: list[bytes], changes: list[KeyChange], *, rotation_pops_first: bool = False) -> Iterator[Event]:
+    """LMOVE, LMOVEM, RPOPLPUSH, and their forms that wait. In a rotation, the source and the target are one key."""
     popped, pushed = (b"r", b"l") if len(argv) < 5 else (argv[3].lower(), argv[4].lower())
     target, source = changes[0], changes[-1]
     push = "l", "lpush" if pushed.startswith(b"l") else "rpush", target
     pop = "l", "lpop" if popped.startswith(b"l") else "rpop", source
     yield from _new(target)
-    yield from (pop, push) if argv[1] == argv[2] and argv[0].lower().endswith(b"movem") else (push, pop)
+    yield from (pop, push) if rotation_pops_first and argv[1] == argv[2] else (push, pop)
     if not source.exists:
         yield "g", "del", source
 
 
+def _zmove(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
+    """ZMOVE, BZMOVE and ZMOVEMEMBER. The target is unchanged if it had all members with the same scores."""
+    source, *targets = changes
+    end = argv[3].lower()
+    for target in targets:
+        yield from _new(target)
+    yield from _changes("z", f"zpop{end.decode()}" if end in (b"min", b"max") else "zrem")(argv, [source])
+    yield from (("z", "zadd", target) for target in targets)
+
+
 def _smove(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
+    """SMOVE tells the other events of its target itself."""
     for change in changes:
-        yield from _changes("s", "srem" if change.key == argv[1] else "sadd")(argv, [change])
+        yield from _changes("s", "srem")(argv, [change]) if change.key == argv[1] else _new(change)
 
 
 def _rename(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
@@ -342,8 +359,13 @@ def _move(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # no
     """MOVE: the same key in two databases."""
     source, target = sorted(changes, key=lambda change: change.exists)
     yield from _new(target)
+    yield from _overwritten(target)
     yield "g", "move_from", source
     yield "g", "move_to", target
+
+
+def _bless(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:
+    return _changes("g", "bless" if argv[1].lower() == b"set" else "unbless")(argv, changes)
 
 
 def _only_new(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  # noqa: ARG001
@@ -355,6 +377,7 @@ def _only_new(argv: list[bytes], changes: list[KeyChange]) -> Iterator[Event]:  
 _SPECIAL: Final[dict[str, Events]] = {
     **dict.fromkeys(("xsetid", "xgroup", "xreadgroup", "xack", "xclaim", "xautoclaim"), _only_new),
     **dict.fromkeys((spec.name for spec in hash_expiry.command.specs if spec.kind is Kind.WRITE), _only_new),
+    **dict.fromkeys((spec.name for spec in set_expiry.command.specs if spec.kind is Kind.WRITE), _only_new),
     "copy": _replaces("g", "copy_to", always_new=True),
     "restore": _replaces("g", "restore", always_new=True),
     "set": _set,
@@ -368,10 +391,12 @@ _SPECIAL: Final[dict[str, Events]] = {
     "zadd": _zadd,
     **dict.fromkeys(("lmpop", "zmpop", "blmpop", "bzmpop"), _mpop),
     **dict.fromkeys(("lmove", "rpoplpush", "blmove", "brpoplpush", "lmovem", "blmovem"), _lmove),
+    **dict.fromkeys(("zmove", "bzmove", "zmovemember"), _zmove),
     "smove": _smove,
     "rename": _rename,
     "renamenx": _rename,
     "move": _move,
+    "bless": _bless,
 }
 """Commands whose events depend on their arguments, or are more than one for each key."""
 

@@ -7,8 +7,6 @@ accesses keys without a command, such as copying, reports the keys.
 None of this is replicated state. While nobody observes, `Keyspace.observers` is None.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
@@ -29,7 +27,10 @@ class _Evictor(Protocol):
 
 
 class _Pending:
-    """is_replicated: whether all members execute these commands. Otherwise this one tells the others."""
+    """Executed commands that have yet to be reported.
+
+    is_replicated: whether all members execute these commands. Otherwise this one tells the others.
+    """
 
     def __init__(self, *, is_replicated: bool) -> None:
         self.is_replicated = is_replicated
@@ -62,7 +63,7 @@ class KeyObservers:
         self.flush()
 
     def on_command(self, database: int, argv: list[bytes], is_local: bool = False) -> None:
-        """is_local: other members skip it even in a log entry, as they do with EVAL_RO. Hot."""
+        """Note an executed command. is_local: other members skip it even in a log entry, as they do with EVAL_RO."""
         pending = self._replicated if self._is_entry and not is_local else self._local
         if database:
             pending.databases[len(pending.commands)] = database

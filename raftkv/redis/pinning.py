@@ -1,20 +1,24 @@
-"""Executes a transaction with the time and the random numbers of its dry run (`sharding/transactions/dry_run.py`).
+"""Executes a transaction with the time, the random numbers and the limits of its dry run
+(`sharding/transactions/dry_run.py`).
 
 Its keys are locked in between, so no client can tell that the time has gone back for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from raftkv.machine.internal_commands import Pin
+from raftkv.machine.internal_commands import Pin, PinnedLimits
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.deadlines import Dates
+from raftkv.redis.engine.versions import PINNED_LIMITS_SINCE
 
 
 def next_pin(keyspace: Keyspace, seed: int) -> Pin:
-    return Pin(keyspace.log_time_ms, keyspace.date_ahead_ms, keyspace.date_lag_ms, keyspace.script_time_us, seed)
+    times = keyspace.log_time_ms, keyspace.date_ahead_ms, keyspace.date_lag_ms, keyspace.script_time_us
+    if keyspace.is_before(PINNED_LIMITS_SINCE):
+        return Pin(*times, seed)
+    limits = PinnedLimits(keyspace.scripts.steps_max, keyspace.extension_settings, keyspace.stream_setting.text)
+    return Pin(*times, seed, limits)
 
 
 @contextmanager
@@ -36,3 +40,6 @@ def _use(keyspace: Keyspace, pin: Pin) -> None:
     keyspace.date_ahead_ms, keyspace.date_lag_ms = pin.date_ahead_ms, pin.date_lag_ms
     keyspace.dates = Dates(pin.date_ahead_ms + pin.date_lag_ms, keyspace.dates.stopped)
     keyspace.script_time_us, keyspace.script_seed = pin.script_time_us, pin.seed
+    if pin.limits is not None:
+        keyspace.scripts.steps_max, keyspace.extension_settings = pin.limits.steps_max, pin.limits.extension_settings
+        keyspace.is_stream_new = keyspace.stream_setting.text != pin.limits.stream

@@ -1,6 +1,8 @@
-"""Executes the internal command PUTBACK, which requeues what was popped for a client that is gone."""
+"""Executes the internal command PUTBACK, which requeues what was popped for a client that is gone.
 
-from __future__ import annotations
+If BLPOP has popped a job for a client that has disconnected, the job would be lost. But returning the job must not undo
+a DEL or the expiry of its queue, so pops leave records (`engine/deliveries.py`).
+"""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -19,7 +21,7 @@ JOBS_MAX: Final = 1000
 
 
 def note_pop(db: Database, key: bytes, count: int, *, from_start: bool) -> None:
-    """Record that up to `count` jobs of a list or a sorted set are about to be popped, without a ticket. Hot."""
+    """Record that up to `count` jobs of a list or a sorted set are about to be popped, without a ticket."""
     if db.keyspace.is_before(ALL_POPS_SINCE) or len(key) > KEY_BYTES_MAX:
         return
     deliveries, ticket, deadline_ms = db.keyspace.deliveries, queue_ticket(db.number, key), db.expires.get(key)
@@ -32,7 +34,7 @@ def note_pop(db: Database, key: bytes, count: int, *, from_start: bool) -> None:
 
 
 def _next_jobs(db: Database, key: bytes, count: int, from_start: bool) -> list[bytes] | None:
-    """None: they are more than JOBS_MAX."""
+    """Return the elements that a pop of `count` would take, or None if they are more than JOBS_MAX."""
     queue: Any = db.peek_stored(key)
     if queue is None:
         return []

@@ -5,14 +5,12 @@ key has to wait for this entry. Most reads name their keys, and these have no de
 not wait, however many other keys expire meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raftkv.commands.command import Command, Kind
 from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.database import Keyspace
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.expiring import Expiring
 
 
 class ReadDeadlines:
@@ -30,7 +28,7 @@ class ReadDeadlines:
                 return now_ms
             db = numbered[databases.get(position, 0)]
             for word in words:
-                if db.hashes.count and type(db.values.get(word)) is ExpiringHash:
+                if db.expiring.count and isinstance(db.values.get(word), Expiring):
                     return now_ms
                 deadline_ms = db.expires.get(word)
                 if deadline_ms is not None and deadline_ms <= now_ms:

@@ -4,11 +4,10 @@ The commands that belong to no data type are in raftkv/redis/handlers/, whose fi
 that has a machine uses `Keyspace.registry`. The names here are for tools that have none, and for tests.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.specs import specs_in
+from raftkv.portable.interpreter import require_eager_imports
 from raftkv.redis import handlers
 from raftkv.redis.types.hash.record import HASH
 from raftkv.redis.types.list.record import LIST
@@ -17,6 +16,8 @@ from raftkv.redis.types.set.record import SET
 from raftkv.redis.types.stream.record import STREAM
 from raftkv.redis.types.string.record import STRING
 from raftkv.redis.types.zset.record import ZSET
+
+require_eager_imports()
 
 BUILT_IN: Final = Registry(specs_in(handlers), (STRING, LIST, SET, HASH, ZSET, STREAM))
 

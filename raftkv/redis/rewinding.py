@@ -5,15 +5,13 @@ keys again. After a rewind, neither is needed: the keys are as before the entry,
 one that the undone command has touched. So the restored contents go into the objects that the observers know.
 """
 
-from __future__ import annotations
-
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from raftkv.commands.command import WRITE
 from raftkv.machine.envelope import ENVELOPE_NAMES, decode_envelope, unwrap
-from raftkv.machine.undo import Undoing
+from raftkv.machine.undo import UndoableCall, Undoing
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.scripting.host import sha_of
 
@@ -31,6 +29,7 @@ class KeyspaceUndoing(Undoing):
         use, old.use = old.use, None
         restore()
         keyspace = self._keyspace()
+        keyspace.finished_scripts = old.finished_scripts  # the snapshot may have a faulty script that was only loaded
         for db, restored in zip(databases, keyspace.with_hidden, strict=True):
             for slot in Database.__slots__:
                 setattr(db, slot, getattr(restored, slot))
@@ -49,15 +48,23 @@ class KeyspaceUndoing(Undoing):
         of_extension = self._keyspace().registry.loaded.get(name)
         return name in _SCRIPTS or (of_extension is not None and of_extension.kind is WRITE)
 
-    def call_of(self, argv: list[bytes]) -> Hashable | None:
+    def call_of(self, argv: list[bytes]) -> UndoableCall | None:
         envelope = decode_envelope(argv)
-        if (transaction := envelope.transaction()) is not None:
-            # One without commands only releases watches.
-            return tuple(self._name_and_keys(unwrap(each)) for each in transaction.commands if each) or None
-        return self._name_and_keys(envelope.argv) if self._is_attempt(envelope.argv[0].lower()) else None
+        if (transaction := envelope.transaction()) is None:
+            return self._single_call(envelope.argv) if self._is_attempt(envelope.argv[0].lower()) else None
+        calls = [self._single_call(unwrap(each)) for each in transaction.commands if each]
+        if not calls:  # it only releases watches
+            return None
+        # The names are a set, because the length of a transaction often depends on the client's data.
+        keys = tuple(key for call in calls for key in call.keys)
+        return UndoableCall(frozenset(call.script for call in calls), keys, any(call.is_new for call in calls))
 
-    def _name_and_keys(self, argv: list[bytes]) -> tuple[bytes, ...]:
-        name = argv[0].lower()
-        if name in _SCRIPTS and len(argv) > 2:
-            name = sha_of(argv[1]) if name == b"eval" else argv[1].lower()
-        return name, *self._keyspace().registry.keys.named_keys(argv)
+    def _single_call(self, argv: list[bytes]) -> UndoableCall:
+        keyspace, name = self._keyspace(), argv[0].lower()
+        keys = tuple(keyspace.registry.keys.named_keys(argv))
+        if name not in _SCRIPTS or len(argv) < 3:
+            return UndoableCall(name, keys, is_new=False)
+        if name == b"fcall":
+            return UndoableCall((name, argv[1].lower()), keys, is_new=False)
+        sha = sha_of(argv[1]) if name == b"eval" else argv[1].lower()
+        return UndoableCall(sha, keys, is_new=sha not in keyspace.finished_scripts)

@@ -12,8 +12,6 @@ Clients that find nothing go on waiting. Each client is served once, so the work
 the entry.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from heapq import heapify, heappop, heapreplace
@@ -36,7 +34,7 @@ _Queue = deque[tuple[int, Waiter, Wait]]
 
 
 class Serving:
-    """The waiting clients of one entry. Call `begin` before the first command, `go_on` after each command while
+    """The waiting clients of one entry. Call `begin` before the first command, `serve_ready` after each command while
     `Keyspace.ready` has keys, and `end` after the last one."""
 
     def __init__(self, keyspace: Keyspace, context: Context) -> None:
@@ -67,9 +65,9 @@ class Serving:
             found = first_ready_key(self._keyspace, waiter.database, wait)
             if found is not None and waiter.ticket not in self._served:
                 self._serve(waiter, wait, found)
-                self.go_on()
+                self.serve_ready()
 
-    def go_on(self) -> None:
+    def serve_ready(self) -> None:
         """Serve the clients that wait for keys that have become ready."""
         ready = self._keyspace.ready
         while ready:
@@ -121,7 +119,7 @@ class Serving:
 
 def is_locked(keyspace: Keyspace, waiter: Waiter) -> bool:
     """Whether a transaction across groups has locked a key that this client may use."""
-    if not keyspace.locks or waiter.database not in keyspace.spread or decode_envelope(waiter.command).is_probe:
+    if not keyspace.locks or waiter.database not in keyspace.sharded or decode_envelope(waiter.command).is_probe:
         return False
     keys = keyspace.registry.keys.named_keys(waiter.command)
     slots = [*slots_of_keys(keys)] if keyspace.is_before(CROSS_SLOT_SINCE) else []

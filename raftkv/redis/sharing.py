@@ -1,8 +1,6 @@
 """What the Redis machine does when a cluster has several groups. `sharding/entries.py` calls these functions while
 it executes an entry, so they follow the rules of handlers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

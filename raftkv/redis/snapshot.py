@@ -27,7 +27,8 @@ the same. A piece of zeros is written as an empty one. So a string of 512 MB wit
 snapshot, and little memory after it is restored.
 
 Scripts and function libraries come before the keys. A snapshot without any has no record of them, as in older versions.
-The same holds for `StreamSetting` while it has its default, for empty catalogs, and for subscriber counts.
+The same holds for `StreamSetting` while it has its default, for empty catalogs, for subscriber counts, and for the
+names of protected keys.
 
 A slice is MessagePack: a list of records. Each record is an array that starts with its tag. The first record is a
 `SnapshotHead`, and the last one is a `SnapshotEnd`. The order of the keys has no meaning. There is no checksum;
@@ -42,12 +43,10 @@ Three things are not in a snapshot:
 KEYS replies in the order of the dict, which may differ between members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator, MutableMapping
 from contextlib import closing
 from itertools import chain, islice
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -65,12 +64,11 @@ from raftkv.redis.engine.tables import grown
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import Packed, Stored, type_name
 from raftkv.redis.engine.watches import WatchEntry
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.expiring import Expiring
 from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.string.codec import pieces_of_string
 from raftkv.redis.types.string.rope import ROPE_BYTES_MIN, Rope, String
-
-T = TypeVar("T")
 
 FORMAT: Final = 2
 """Format 1 had no empty pieces of strings. It can still be read."""
@@ -141,7 +139,7 @@ class Scripts(msgspec.Struct, array_like=True, tag="scripts"):
 
 
 class ScriptTime(msgspec.Struct, array_like=True, tag="script time"):
-    """`Keyspace.script_time_us`, unless it is 0, as it is before SCRIPT_TIME_SINCE."""
+    """The record of `Keyspace.script_time_us`. It is left out if that is 0, as it is before SCRIPT_TIME_SINCE."""
 
     time_us: int
 
@@ -156,6 +154,13 @@ class StoredSubscribers(msgspec.Struct, array_like=True, tag="subscribers"):
 class StoredCatalog(msgspec.Struct, array_like=True, tag="catalog"):
     database: int
     entries: CatalogEntries
+
+
+class ProtectedKeys(msgspec.Struct, array_like=True, tag="protected"):
+    """A part of `Database.protected`, which is empty before PROTECTED_KEYS_SINCE."""
+
+    database: int
+    names: list[bytes]
 
 
 class SnapshotEnd(msgspec.Struct, array_like=True, tag="end"):
@@ -175,6 +180,7 @@ Record = (
     | Dates
     | StoredSubscribers
     | StoredCatalog
+    | ProtectedKeys
     | ShortStrings
     | ValuePieces
     | SnapshotEnd
@@ -224,13 +230,14 @@ def slices_of(keyspace: Keyspace) -> Iterator[bytes]:
     catalogs = catalog_records(keyspace)
     deliveries = _delivery_records(keyspace)
     subscribers = subscriber_records(keyspace)
+    protected = _protected_records(keyspace)
     with closing(_walk(keyspace, _slices_of, _NOTHING)) as walk:
         next(walk)
         yield head
         yield from map(_encode, _watched_records(watched))
         yield from map(_encode, scripts.records())
         yield from map(_encode, deliveries)
-        yield from (_encode([record]) for record in chain(catalogs, subscribers))
+        yield from (_encode([record]) for record in chain(catalogs, subscribers, protected))
         yield from walk
     yield _encode([SnapshotEnd(keys)])
 
@@ -242,6 +249,7 @@ def digests_of(keyspace: Keyspace) -> Iterator[int]:
     catalogs = catalog_records(keyspace)
     deliveries = _delivery_records(keyspace)
     subscribers = subscriber_records(keyspace)
+    protected = _protected_records(keyspace)
     with closing(_walk(keyspace, _digests_of, 0)) as walk:
         next(walk)
         yield head
@@ -249,6 +257,7 @@ def digests_of(keyspace: Keyspace) -> Iterator[int]:
         yield from (part_hash(_encode(records)) for records in scripts.records())
         yield from (part_hash(_encode(records)) for records in deliveries)
         yield from (part_hash(_encode(record)) for record in chain(catalogs, subscribers))
+        yield from (sum(part_hash(_encode((each.database, name))) for name in each.names) for each in protected)
         yield from walk
 
 
@@ -285,6 +294,25 @@ def subscriber_records(keyspace: Keyspace) -> Iterator[StoredSubscribers]:
     return records()
 
 
+def _protected_records(keyspace: Keyspace) -> Iterator[ProtectedKeys]:
+    """Return the records of the protected keys as they are at this call. Their order differs between members."""
+    copies = [(each.number, keyspace.frozen_copy(each.protected)) for each in keyspace.with_hidden if each.protected]
+
+    def records() -> Iterator[ProtectedKeys]:
+        while copies:
+            number, protected = copies.pop()
+            names, size = list[bytes](), 0
+            for name in protected.members:
+                if len(names) >= SLICE_KEYS_MAX or size >= SLICE_BYTES_MAX:
+                    yield ProtectedKeys(number, names)
+                    names, size = [], 0
+                names.append(name)
+                size += len(name)
+            yield ProtectedKeys(number, names)
+
+    return records()
+
+
 def _watched_records(entries: list[WatchEntry]) -> Iterator[list[WatchedKeys]]:
     for at in range(0, len(entries), SLICE_KEYS_MAX):
         yield [WatchedKeys(entries[at : at + SLICE_KEYS_MAX])]
@@ -316,9 +344,7 @@ class _ScriptTexts:
             yield [Scripts(self._steps_max, scripts)]
 
 
-def _walk(
-    keyspace: Keyspace, parts_of: Callable[[_SourceDatabase], Iterator[T]], nothing: T
-) -> Generator[T, None, None]:
+def _walk[T](keyspace: Keyspace, parts_of: Callable[[_SourceDatabase], Iterator[T]], nothing: T) -> Generator[T]:
     """Read the state as of the first `next`: begin to save old contents, list the keys, and then yield the parts of
     each database. After a piece of work that has no result, yield `nothing`."""
     if any(database.old_contents is not None for database in keyspace.with_hidden):
@@ -506,10 +532,11 @@ class _Reader:
         self._space = keyspace
         self._values: list[MutableMapping[bytes, Stored]] = [{} for _ in keyspace.with_hidden]
         self._expires: list[MutableMapping[bytes, int]] = [{} for _ in keyspace.with_hidden]
-        self._hashes: list[list[bytes]] = [[] for _ in keyspace.with_hidden]
+        self._expiring: list[list[bytes]] = [[] for _ in keyspace.with_hidden]
         """For each database: the keys whose fields have deadlines."""
 
         self._catalogs = [EMPTY_CATALOG for _ in keyspace.with_hidden]
+        self._protected = [Set(is_compact=False) for _ in keyspace.with_hidden]
         self._watched: list[WatchEntry] = []
         self._deliveries: list[Delivery] = []
         self._unfinished: dict[tuple[int, bytes], list[bytes]] = {}
@@ -543,6 +570,8 @@ class _Reader:
                 self._space.scripts.restore(script)
         elif isinstance(record, StoredCatalog):
             self._catalogs[record.database] = Catalog(record.entries)
+        elif isinstance(record, ProtectedKeys):
+            self._protected[record.database].put_all(record.names)
         elif isinstance(record, ShortStrings):
             self._take_strings(record)
             self._grow(record.database)
@@ -557,8 +586,8 @@ class _Reader:
             raise StorageCorrupt(f"the snapshot is incomplete: {keys} keys, {told}")
         self._space.watches.load(self._head.watch_version, self._watched)
         for number, database in enumerate(self._space.with_hidden):
-            database.load(self._values[number], self._expires[number], self._hashes[number])
-            database.catalog = self._catalogs[number]
+            database.load(self._values[number], self._expires[number], self._expiring[number])
+            database.catalog, database.protected = self._catalogs[number], self._protected[number]
         for delivery in self._deliveries:  # last, because `Database.load` counts as a purge
             self._space.deliveries.add(delivery)
 
@@ -583,7 +612,7 @@ class _Reader:
         self._expires[record.database].update((record.names[at], deadline_ms) for at, deadline_ms in deadlines)
 
     def _take_pieces(self, record: ValuePieces) -> None:
-        """Hot: most values have one record."""
+        """Load a value once its last record has arrived. Most values have only one."""
         number, name, pieces = record.database, record.name, record.content
         if record.more or self._unfinished:
             pieces = self._unfinished.setdefault((number, name), [])
@@ -592,8 +621,8 @@ class _Reader:
                 return
             del self._unfinished[number, name]
         value = self._space.registry.type_named(record.type_name).codec.decode_stored(pieces)
-        if type(value) is ExpiringHash:
-            self._hashes[number].append(name)
+        if isinstance(value, Expiring):
+            self._expiring[number].append(name)
         self._values[number][name] = value
         if record.deadline_ms is not None:
             self._expires[number][name] = record.deadline_ms

@@ -4,14 +4,12 @@ A script runs until its first write or message, which raises `NeedsEntry`. Such 
 often. Only the leader keeps these counts, and no reply depends on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from raftkv.commands.replies import Reply
-from raftkv.machine.envelope import ENVELOPE_NAMES, decode_envelope
+from raftkv.machine.envelope import ENVELOPE_NAMES, decode_envelope, is_provisional
 from raftkv.machine.inspection import NeedsEntry, Speculation
 from raftkv.machine.interface import ReadContext
 from raftkv.machine.provisional_watches import ProvisionalWatches
@@ -61,9 +59,9 @@ class KeyspaceSpeculation(Speculation):
         return found
 
     def _may_only_read(self, command: list[bytes]) -> bool:
-        envelope = decode_envelope(command)
-        if envelope.is_provisional:
+        if is_provisional(command):
             return self._watches.are_allowed
+        envelope = decode_envelope(command)
         if envelope.session is not None:  # the session has to store the reply
             return False
         script, store = _script_of(envelope.argv), self._keyspace().scripts

@@ -5,8 +5,6 @@ Every write of a user's extension or subclass may count them. So may a script, u
 neither such a write, nor PUBLISH, SPUBLISH or PUBSUB.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache, lru_cache
 from itertools import chain
@@ -69,7 +67,8 @@ class KeyspaceSubscribers:
         return self._keyspace().subscribers
 
     def may_count(self, commands: list[list[bytes]], in_flight: Iterable[list[list[bytes]]]) -> bool:
-        """Hot while subscriptions have changed, and no command counts them."""
+        """Whether any of these commands may count subscribers. This runs often while subscriptions have changed, and no
+        command counts them."""
         if _harmless_names().issuperset(map(_name_of, filter(None, commands))):
             return False
         suspects = _suspects_in(commands)

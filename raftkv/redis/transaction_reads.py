@@ -5,8 +5,6 @@ so all members have to notice that. They therefore execute the reads that can me
 and count their work and their replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from math import inf
@@ -32,7 +30,8 @@ _DIFFERENT_ON_EACH_MEMBER: Final = ("memory", "randomkey")
 
 
 def are_counted(keyspace: Keyspace, commands: list[list[bytes]]) -> bool:
-    """Whether the reads of this transaction need these handlers. In a commit, other groups write. Hot."""
+    """Whether the reads of this transaction need these handlers. In a commit, other groups write. The loop is written
+    out because this runs for each transaction."""
     entry = keyspace.entry
     if entry is None or entry.version < UNDO_SINCE:
         return False
@@ -48,7 +47,7 @@ def can_meet_limit(spec: Command) -> bool:
 
 
 def have_shared_limit(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
-    """Whether a transaction has enough such reads to be refused for their sum. Hot."""
+    """Whether a transaction has enough such reads to be refused for their sum."""
     if len(commands) <= UNBOUNDED_COMMANDS_MAX:
         return False
     known = filter(None, [specs.get(argv[0].lower()) for argv in commands])
@@ -104,7 +103,8 @@ def _counted(spec: Command, handler: Handler) -> Handler:
 
 
 def _estimated(spec: Command, handler: Handler) -> Handler:
-    """Only the member that replies executes it, so a limit that it meets there must not stop the transaction."""
+    """Wrap a read so that the transaction is charged its estimate instead of its work. Only the member that replies
+    executes it, so a limit that it meets there must not stop the transaction."""
     cost = spec.cost
     assert cost is not None
 

@@ -8,21 +8,20 @@ Clients cannot send the two internal commands EXEC and WATCH themselves: no comm
 handles its own commands of the same names first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from raftkv.commands.command import WRITE
-from raftkv.commands.refusals import Refused
-from raftkv.commands.replies import NULL_ARRAY, Error, Reply, unknown_command
+from raftkv.commands.refusals import WRONG_TYPE, Refused
+from raftkv.commands.replies import NULL_ARRAY, Error, NullArray, Reply, unknown_command
 from raftkv.machine.envelope import unwrap
-from raftkv.machine.internal_commands import MALFORMED, WatchedTransaction, WatchStamp, decode_transaction
+from raftkv.machine.internal_commands import MALFORMED, KeyCondition, WatchedTransaction, WatchStamp, decode_transaction
 from raftkv.redis.admission.check import admits, granted_units, is_bounded, is_light, needs_admission
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import HALT_UNITS, TRANSACTION_TOO_LONG, Budget, admitted_budgets, are_unspent
+from raftkv.redis.engine.values import Stored
 from raftkv.redis.engine.versions import (
     COUNTED_WORK_SINCE,
     KEPT_WATCHES_SINCE,
@@ -32,6 +31,8 @@ from raftkv.redis.engine.versions import (
 from raftkv.redis.engine.watches import REUSE_MS
 from raftkv.redis.pinning import pinned
 from raftkv.redis.types.module.value import MODULE
+from raftkv.redis.types.string.comparing import equals
+from raftkv.redis.types.string.rope import String
 from raftkv.redis.undoing import end_attempt, refuse_undone
 
 _RUNNING_SCRIPTS: Final = ("eval", "evalsha", "fcall")
@@ -44,7 +45,7 @@ CheckWork = Callable[[Sequence[Database], list[list[bytes]], Mapping[int, int]],
 
 
 def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWork, *, is_read: bool) -> Reply:
-    """Execute a whole transaction, if no watched key has changed.
+    """Execute a whole transaction, if no watched key has changed and its conditions hold.
 
     is_read: the transaction must not change the state. So its watches stay, too.
     """
@@ -55,11 +56,11 @@ def execute(keyspace: Keyspace, argv: list[bytes], run: Run, check_work: CheckWo
     if not transaction.commands and keyspace.meter.counts(argv) and not keyspace.meter.is_part(argv):
         keyspace.meter.add_calls([argv], -1)  # a member releases watches
     if transaction.watched:
-        unchanged = are_unchanged(keyspace, transaction.watched)
+        failure = failure_of(keyspace, transaction.watched)
         if not is_read:
             unwatch(keyspace, transaction.watched)
-        if not unchanged:
-            return NULL_ARRAY
+        if failure is not None:
+            return failure
     attempt = 0
     if not is_read:
         attempt = keyspace.attempts = keyspace.attempts + 1
@@ -132,19 +133,39 @@ def _admit(
     return writes, reads
 
 
-def are_unchanged(keyspace: Keyspace, watched: list[WatchStamp]) -> bool:
+def failure_of(keyspace: Keyspace, watched: list[WatchStamp]) -> Error | NullArray | None:
+    """Return the reply of a transaction whose watches or conditions keep it from running. None: it may run."""
     databases = keyspace.databases
     for number, key, stamp in watched:
+        if not 0 <= number < len(databases):
+            return NULL_ARRAY
+        if not isinstance(stamp, int):
+            if (failure := _condition_failure(databases[number].peek_stored(key), stamp)) is not None:
+                return failure
+            continue
         if stamp < 0 and not keyspace.is_before(KEPT_WATCHES_SINCE):
             stamp = -stamp  # see `keeping_watches`
-        if not (0 <= number < len(databases) and databases[number].is_unchanged(key, stamp)):
-            return False
-    return True
+        if not databases[number].is_unchanged(key, stamp):
+            return NULL_ARRAY
+    return None
+
+
+def _condition_failure(value: Stored | None, condition: KeyCondition) -> Error | NullArray | None:
+    """A missing key equals nothing."""
+    if value is None:
+        holds = condition.option in (b"NX", b"IFNE")
+    elif condition.option in (b"NX", b"XX"):
+        holds = condition.option == b"XX"
+    elif isinstance(value, String):
+        holds = equals(value, condition.text) == (condition.option == b"IFEQ")
+    else:
+        return WRONG_TYPE
+    return None if holds else NULL_ARRAY
 
 
 def unwatch(keyspace: Keyspace, watched: list[WatchStamp]) -> None:
     for number, key, stamp in watched:
-        if stamp > 0 and 0 <= number < len(keyspace.databases):
+        if isinstance(stamp, int) and stamp > 0 and 0 <= number < len(keyspace.databases):
             keyspace.databases[number].unwatch(key, stamp)
 
 

@@ -14,13 +14,11 @@ All members must end the same attempts in the same way. So only commands that al
 stop a transaction.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.replies import Error
 from raftkv.machine.meter import PartialWrite
-from raftkv.machine.undo import WRITES_UNDONE, Undone, UndoNeeded
+from raftkv.machine.undo import Undone, UndoNeeded
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import ENTRY_COST_MAX, Stop
 
@@ -48,7 +46,7 @@ def end_attempt(keyspace: Keyspace, attempt: int, stop: Stop, *, has_written: bo
             _report(keyspace, stop)
         return stop.reply
     if has_written:
-        raise UndoNeeded(Undone(attempt, f"{stop.reason} {WRITES_UNDONE}", stop.subject))
+        raise UndoNeeded(Undone(attempt, stop.reason, stop.subject))
     _drop_messages(keyspace, attempt)
     return stop.refusal
 

@@ -1,9 +1,7 @@
-"""Which keys of a spread database a command may use. They decide its group, and which locks it has to wait for.
+"""Which keys of a sharded database a command may use. They decide its group, and which locks it has to wait for.
 
 A command uses the keys that it names. A script or SORT may also use their slot (`engine/reach.py`).
 """
-
-from __future__ import annotations
 
 from collections.abc import Mapping
 from itertools import pairwise
@@ -68,7 +66,7 @@ def _counted_keys(argv: list[bytes]) -> list[bytes]:
 
 
 def simple_keys_of(argv: list[bytes], steps: KeySteps) -> list[bytes]:
-    """Empty if the command is not simple."""
+    """Return the keys of a simple command, or an empty list for any other."""
     if not argv or (step := steps.get(argv[0])) is None:
         return []
     if not step:
@@ -80,7 +78,7 @@ def simple_keys_of(argv: list[bytes], steps: KeySteps) -> list[bytes]:
 
 @has_compiled
 def simple_keys(commands: list[list[bytes]], steps: KeySteps) -> list[bytes] | None:
-    """Return the keys of these commands, if all are simple. Hot."""
+    """Return the keys of these commands, if all are simple."""
     of_each = [simple_keys_of(argv, steps) for argv in commands]
     return [key for keys in of_each for key in keys] if all(of_each) else None
 
@@ -189,23 +187,23 @@ class CommandKeys:
         self,
         commands: list[list[bytes]],
         databases: Mapping[int, int],
-        spread: Mapping[int, DatabaseOwner],
+        sharded: Mapping[int, DatabaseOwner],
         *,
         only_written: bool = False,
     ) -> list[KeySet]:
-        """Return what commands use in the `spread` databases, transactions and FLUSHALL included.
+        """Return what commands use in the sharded databases (`sharded`), transactions and FLUSHALL included.
         `only_written`: without what they only read or watch."""
-        used = {number: KeySet(number) for number in spread}
+        used = {number: KeySet(number) for number in sharded}
         if 0 in used and not databases and not only_written and (keys := simple_keys(commands, self.key_steps)):
             return [KeySet(0, keys)]
-        self._add_all(commands, databases, spread, used, only_written)
+        self._add_all(commands, databases, sharded, used, only_written)
         return [each for each in used.values() if each.keys or each.slots]
 
     def _add_all(
         self,
         commands: list[list[bytes]],
         databases: Mapping[int, int],
-        spread: Mapping[int, DatabaseOwner],
+        sharded: Mapping[int, DatabaseOwner],
         used: Mapping[int, KeySet],
         only_written: bool,
         *,
@@ -221,25 +219,25 @@ class CommandKeys:
                 continue
             resolved = self.resolve(command)
             if resolved.transaction is not None and not are_queued:
-                self._add_transaction(resolved.transaction, spread, used, only_written)
+                self._add_transaction(resolved.transaction, sharded, used, only_written)
             elif _writes_all_keys(resolved.spec):
                 for each in used.values():
                     if each is own or resolved.scope == "all databases":
                         each.slots = [*range(WHOLE_SLOT + 1)]
             elif own is not None:
-                self.add_keys_of(command, own, spread[own.database])
+                self.add_keys_of(command, own, sharded[own.database])
 
     def _add_transaction(
         self,
         transaction: WatchedTransaction,
-        spread: Mapping[int, DatabaseOwner],
+        sharded: Mapping[int, DatabaseOwner],
         used: Mapping[int, KeySet],
         only_written: bool,
     ) -> None:
         for database, key, _ in transaction.watched:
             if database in used and not only_written:
                 used[database].keys.append(key)
-        self._add_all(transaction.commands, transaction.databases, spread, used, only_written, are_queued=True)
+        self._add_all(transaction.commands, transaction.databases, sharded, used, only_written, are_queued=True)
 
 
 def _scope_of(argv: list[bytes], spec: Command | None) -> Scope:

@@ -3,8 +3,6 @@
 They are shed in an overload (`parts/shedding.py`), and when they are old (`OldWrites`).
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Final
 
@@ -15,7 +13,7 @@ from raftkv.replica.request import Request, Requester, apart
 SHED_AFTER_MS: Final = 200
 
 OLD_MS: Final = 500
-"""In a healthy cluster, a write leaves its member much sooner."""
+"""A write that has waited this long at its member is old. In a healthy cluster, it leaves much sooner."""
 
 AFTER_PAUSE_MS: Final = 1000
 """How long a member may take to read what has arrived while it was paused."""
@@ -65,14 +63,18 @@ def shed(request: Request, error: Failure = SHED) -> None:
 
 
 class OldWrites:
-    """A client that has timed out may have written newer values through another member. Its old write would revert
-    them. So writes pass this filter before they leave their member, and when the member begins to lead."""
+    """The filter that sheds old writes of clients that have left.
+
+    A client that has timed out may have written newer values through another member. Its old write would revert them.
+    So writes pass this filter before they leave their member, and when the member begins to lead.
+    """
 
     def __init__(self) -> None:
         self._unknown_age_until_ms = 0
 
     def on_resumed(self, now_ms: int) -> None:
-        """This member was paused, so requests have waited in their sockets."""
+        """Treat all writes as old for AFTER_PAUSE_MS. This member was paused, so requests have waited in their sockets
+        for an unknown time."""
         self._unknown_age_until_ms = now_ms + AFTER_PAUSE_MS
 
     def shed_from(self, requests: list[Request], now_ms: int) -> list[Request]:

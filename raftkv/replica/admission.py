@@ -8,10 +8,8 @@ Only that command is refused; the rest of its pipeline goes on::
     join(requests)     leaves the refused commands out
     answer(requests)   puts their errors between the replies
 
-Usually nothing has to be looked at, and this costs nothing: see `Admission.concerns`.
+Usually no check applies, and `Admission.concerns` finds that out cheaply, so that `admit` is skipped.
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable
 
@@ -20,7 +18,8 @@ import msgspec
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import AUTOMATIC_MEMORY_FULL, DISKS_FULL, MEMORY_FULL, OUTBOX_FULL, Failure, Reason
 from raftkv.commands.replies import Error, Reply, unknown_command
-from raftkv.machine.envelope import is_once, is_put_back
+from raftkv.machine.batch import Batch
+from raftkv.machine.envelope import is_put_back
 from raftkv.machine.interface import IN_DATABASE_0, ReadContext, has_denyoom_commands, only_moves
 from raftkv.machine.transactions import commands_inside
 from raftkv.replica.argument_checks import ArgumentChecks
@@ -87,14 +86,14 @@ class Admission:
         self.follow_system_state()
 
     def follow_system_state(self) -> None:
-        """Look at raftkv's own replicated state: it decides which commands may enter the log. Call this when it has
-        changed."""
+        """Update the checks that depend on raftkv's own replicated state: the versions and the outbox. Call this when
+        that state has changed."""
         self.version_check = self.versions.refusal if self.versions.has_too_new else None
         outbox = self._system_machine.outbox
         self.outbox_is_full = len(outbox) >= self._outbox_max or outbox.size_bytes >= self._outbox_bytes_max
 
     def concerns(self, requests: list[Request]) -> bool:
-        """Whether any of these writes has to be looked at."""
+        """Whether any of these writes may be refused, so that `admit` has to check them."""
         if self.look_at_memory is not None:
             self.look_at_memory()
         if self.may_refuse or (self.has_system and any(request.system for request in requests)):
@@ -118,18 +117,23 @@ class Admission:
         since = self._system_machine.machine.checks_memory_since
         return since is not None and self._system_machine.version >= since
 
+    def mark_if_memory_is_full(self, batch: Batch) -> None:
+        """Say in a new batch that memory is full, if it is, and if the machines obey that."""
+        if self.memory_is_full and self.machine_checks_memory:
+            batch.memory_is_full = True
+            batch.has_automatic_limit = self.has_automatic_limit
+
     def admit(self, requests: list[Request]) -> list[Request]:
-        """The requests of which at least one command may be executed."""
+        """Check each command, and return the requests of which at least one command may be executed."""
         return self._admit(requests, self._refusal)
 
     def admit_for(self, leader_id: int, requests: list[Request]) -> list[Request]:
-        """The requests of which at least one command may go to the leader, which is another member."""
-        if (check := self.versions.refusal_for(leader_id)) is not None:
-            requests = self._admit_by_version(check, requests)
-        return self.admit_in_pause(requests, is_once) if self.undo_limits.is_active else requests
+        """Like `admit`, at a follower: refuse the writes that the leader's software does not know."""
+        check = self.versions.refusal_for(leader_id)
+        return requests if check is None else self._admit_by_version(check, requests)
 
-    def admit_in_pause(self, requests: list[Request], may_be_repeat: Callable[[list[bytes]], bool]) -> list[Request]:
-        """Like `admit`, after an undo. See `UndoLimits.refusals`."""
+    def admit_in_cooldown(self, requests: list[Request], may_be_repeat: Callable[[list[bytes]], bool]) -> list[Request]:
+        """Like `admit`, for the cooldown after an undo (`undo_limits.py`)."""
         return [each for each in requests if self.refuse(each, self.undo_limits.refusals(each, may_be_repeat))]
 
     def _admit_by_version(self, check: Check, requests: list[Request]) -> list[Request]:
@@ -172,7 +176,7 @@ class Admission:
         return error
 
     def read_admitted(self, read: Read, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
-        """The replies to reads, some of which may be refused."""
+        """Execute reads one by one, and return their replies. A refused read gets its error instead."""
 
         def read_one(alone: ReadContext, command: list[list[bytes]]) -> list[Reply]:
             refusal = self._machine_refusal(Kind.READ, command[0], by_state=False) or self.arguments.refusal(command[0])
@@ -181,7 +185,7 @@ class Admission:
         return read_one_by_one(read_one, context, commands)
 
     def refusal_of(self, argv: list[bytes], *, by_version: bool = True) -> Error | None:
-        """Why a command that would wait must not. The same rules hold for writes."""
+        """Why a blocking command must not wait, or None. The rules are those for writes."""
         is_system = self._system_machine.is_system(argv)
         refusal = self._system_machine.refusal(argv) if is_system else None
         inner = self._system_machine.inner(argv) or argv

@@ -11,8 +11,6 @@ that when it proposes an entry, and makes none while it would do harm:
 - Until the upgrade is finalized, a follower may ignore announcements, and its reads would wait for the leader's commit.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.replica.disk_speed import DiskSpeed
@@ -31,24 +29,26 @@ GAINING_TRIP_MS_MIN: Final = 1
 class Announcer:
     """The leader's policy for announcements."""
 
-    def __init__(self, group: ReplicaContext, disk_speed: DiskSpeed) -> None:
+    def __init__(self, replica_context: ReplicaContext, disk_speed: DiskSpeed) -> None:
         self._slow_disks: set[int] = set()
         """The followers whose disks were slow when they last forwarded anything."""
 
-        self._group = group
+        self._replica_context = replica_context
         self._disk_speed = disk_speed
         self._system_index = 0
         """The last system entry that this member has proposed."""
 
     def on_forward(self, member: int, sync_us: int) -> None:
-        slack_us = SLOWER_US_MAX + SLOWER_TRIPS_MAX * 1000 * self._group.pending.writes.pace.trip_ms
+        slack_us = SLOWER_US_MAX + SLOWER_TRIPS_MAX * 1000 * self._replica_context.pending.writes.pace.trip_ms
         if sync_us > self._disk_speed.sync_us + slack_us:
             self._slow_disks.add(member)
         else:
             self._slow_disks.discard(member)
 
     def on_proposed(self, index: int, requests: list[Request], *, is_system: bool) -> None:
-        node, responders = self._group.node, (request.responder for request in requests)
+        """Decide whether to announce the new entry `index`. Followers that have writes in it learn of its commit at
+        once in any case."""
+        node, responders = self._replica_context.node, (request.responder for request in requests)
         forwarded = [each for each in responders if isinstance(each, RemoteResponder) and not each.is_foreign]
         for each in forwarded:
             node.on_asked(each.member)  # a tick or a quiet moment may have ended the first `on_asked`
@@ -59,17 +59,17 @@ class Announcer:
 
     def _gains(self, writes: RemoteResponder) -> bool:
         """Whether an announcement speeds up these writes."""
-        pace = self._group.pending.writes.pace
+        pace = self._replica_context.pending.writes.pace
         return not writes.needs_replies and (
             writes.forward.is_of_one_client or not pace.waits or pace.trip_ms >= GAINING_TRIP_MS_MIN
         )
 
     @property
     def _may_announce(self) -> bool:
-        group = self._group
+        replica_context = self._replica_context
         return (
-            self._system_index <= group.node.log.commit
-            and not group.admission.may_refuse
-            and self._slow_disks.isdisjoint(group.node.awaiting_commit)
-            and not group.lagging
+            self._system_index <= replica_context.node.log.commit
+            and not replica_context.admission.may_refuse
+            and self._slow_disks.isdisjoint(replica_context.node.awaiting_commit)
+            and not replica_context.lagging
         )

@@ -1,7 +1,5 @@
 """Finds arguments that violate their constraints (`Command.check_arguments`), before their command enters the log."""
 
-from __future__ import annotations
-
 from raftkv.commands.replies import Error
 from raftkv.machine.envelope import ENVELOPE_NAMES
 from raftkv.machine.interface import StateMachine
@@ -19,11 +17,11 @@ class ArgumentChecks:
         self._outer_names = self._names | ENVELOPE_NAMES | {GROUPS.lower()}
 
     def concern(self, commands: list[list[bytes]]) -> bool:
-        """Whether any of these commands may have constraints, or contain one that has. Hot."""
+        """Whether any of these commands may have constraints, or contain one that has. It looks only at names."""
         return self.exist and any(argv[0].lower() in self._outer_names for argv in commands if argv)
 
     def refusal(self, command: list[bytes]) -> Error | None:
-        """A transaction is refused as a whole."""
+        """Return the error for the first violated constraint, or None. A transaction is refused as a whole."""
         for argv in commands_inside(self._machine, command) if self.exist else ():
             name = argv[0].lower() if argv else b""
             if name in self._names:

@@ -9,8 +9,6 @@ A slow `transition` would make every election time out. So it is called once the
 first messages are sent. From then on, liveness heartbeats cover the delay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftkv.commands.command import Kind
@@ -35,22 +33,22 @@ def initialise(machine: StateMachine) -> None:
 
 
 class Callbacks(Part):
-    def __init__(self, group: ReplicaContext) -> None:
-        super().__init__(group)
-        self._machine = group.state.machine
-        self._report = group.report
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        super().__init__(replica_context)
+        self._machine = replica_context.state.machine
+        self._report = replica_context.report
         self._told_role = ""
         self._untold: list[Role] = []
         warn_of_definition(self._machine)
         self._tell_role(Role.FOLLOWER)
         if type(self._machine).is_command is not StateMachine.is_command:
-            group.admission.checks.append(self._refusal)
+            replica_context.admission.checks.append(self._refusal)
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self._untold += entered
-        if not self.group.node.voter_peers or type(self._machine).transition is StateMachine.transition:
+        if not self.replica_context.node.voter_peers or type(self._machine).transition is StateMachine.transition:
             self._tell_roles()
-        elif self._untold and self.group.node.role is not Role.CANDIDATE:
+        elif self._untold and self.replica_context.node.role is not Role.CANDIDATE:
             self.wake()
 
     def poll(self) -> bool:
@@ -72,7 +70,7 @@ class Callbacks(Part):
         self._told_role = role.value
         try:
             call_transition(self._machine, role.value)
-        except (Fatal, KeyboardInterrupt):
+        except Fatal, KeyboardInterrupt:
             raise
         except BaseException as error:
             self._report("transition", error)
@@ -84,7 +82,7 @@ class Callbacks(Part):
             return None
         try:
             verdict = self._machine.is_command(argv)
-        except (Fatal, MemoryError, KeyboardInterrupt):
+        except Fatal, MemoryError, KeyboardInterrupt:
             raise
         except BaseException as error:
             self._report("is_command", error)

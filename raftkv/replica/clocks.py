@@ -8,8 +8,6 @@ largest of the last few values counts.
 With three clocks or more, the median shows which one is wrong. With two, nobody can tell.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -11,8 +11,6 @@ submits the rest again, and other clients come in between::
     entry 10   EVAL                                           reply             the client gets all three replies
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
@@ -51,7 +49,7 @@ def estimating(submit: Submit, state: ReplicatedState) -> Submit:
 
 
 def continued(requests: Iterable[Request], submit: Submit) -> list[Request]:
-    """Return the same requests with responders that submit again what was deferred. Other members do that
+    """Return the requests, split by client, with responders that resubmit the deferred commands. Other members do that
     themselves for their clients."""
     found = []
     for request in (part for whole in requests for part in apart(whole)):
@@ -86,12 +84,12 @@ class _Continuation:
         self._replies += replies[start : start + done]
         # The commands that are deferred again take room in the log each time. So send only twice as many as got
         # through.
-        self._go_on(2 * done or stop - start, is_long=0 < done < stop - start)
+        self._submit_next(2 * done or stop - start, is_long=0 < done < stop - start)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
         self.on_replies([Encoded(reply) if reply else DEFERRED for reply in replies], 0, len(replies))
 
-    def _go_on(self, count: int, *, is_long: bool) -> None:
+    def _submit_next(self, count: int, *, is_long: bool) -> None:
         request, start = self._request, len(self._replies)
         stop = min(start + count, len(request.commands))
         if start < stop:
@@ -116,6 +114,6 @@ class _Continuation:
     def _fail(self, error: Failure, fail_all: Callable[[Failure], None]) -> None:
         if self._replies:
             self._replies += [error] * (len(self._request.commands) - len(self._replies))
-            self._go_on(0, is_long=False)
+            self._submit_next(0, is_long=False)
         else:
             fail_all(error)

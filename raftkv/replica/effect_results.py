@@ -5,8 +5,6 @@ They travel at the end of the entries of `housekeeping.py`, of which at most one
 until it has the outcome, so `effects.concurrent_max` limits their number.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
@@ -18,7 +16,7 @@ from raftkv.replica.system.machine import EFFECT_RESULT, EFFECTS_DONE
 from raftkv.wire.limits import command_bytes
 
 OnOutcome = Callable[[Error | None], None]
-"""None: the write was executed, and the effect has left the outbox."""
+"""Gets the error of an effect's write, or None if the write was executed, and the effect has left the outbox."""
 
 
 class _Result(NamedTuple):
@@ -27,9 +25,9 @@ class _Result(NamedTuple):
 
 
 class EffectResults:
-    def __init__(self, group: ReplicaContext, on_waiting: Callable[[], None]) -> None:
+    def __init__(self, replica_context: ReplicaContext, on_waiting: Callable[[], None]) -> None:
         """`on_waiting`: called when `take_commands` has more."""
-        self._group = group
+        self._replica_context = replica_context
         self._on_waiting = on_waiting
         self._waiting: deque[_Result] = deque()
         self._proposed: list[_Result] = []
@@ -37,7 +35,8 @@ class EffectResults:
         """The index and term of the entry with `_proposed`."""
 
     def add(self, effect_id: str, argv: list[bytes], on_outcome: OnOutcome) -> None:
-        """`on_outcome` is not called if this leadership ends first."""
+        """Queue the write `argv` that an effect has returned. `on_outcome` is not called if this leadership ends
+        first."""
         command = [EFFECT_RESULT, effect_id.encode(), *argv]
         self._waiting.append(_Result(command, lambda reply: on_outcome(reply if isinstance(reply, Error) else None)))
         self._on_waiting()
@@ -52,9 +51,9 @@ class EffectResults:
         self._proposed.clear()
 
     def take_commands(self) -> list[list[bytes]]:
-        """Return the last commands of the next entry, which the caller must propose at once."""
+        """Return the last commands of the next entry, which the caller must propose at once: see `on_proposed`."""
         assert not self._proposed, "one entry is in flight at a time"
-        node, settings = self._group.node, self._group.settings
+        settings = self._replica_context.settings
         room_bytes = min(settings.entry_bytes_max, settings.message_bytes_max)
         while self._waiting:
             room_bytes -= command_bytes(self._waiting[0].command)
@@ -65,8 +64,10 @@ class EffectResults:
                 result.on_reply(refusal)
             else:
                 self._proposed.append(result)
-        self._position = node.log.last_index + 1, node.term
         return [result.command for result in self._proposed]
+
+    def on_proposed(self, index: int) -> None:
+        self._position = index, self._replica_context.node.term
 
     def on_applied(self, applied: Applied) -> None:
         if self._proposed and self._position == (applied.context.index, applied.context.term):
@@ -77,10 +78,12 @@ class EffectResults:
             self._on_waiting()
 
     def _refusal(self, command: list[bytes]) -> Error | None:
-        group, write = self._group, command[2:]
-        is_too_large = command_bytes(command) > group.settings.message_bytes_max
+        replica_context, write = self._replica_context, command[2:]
+        is_too_large = command_bytes(command) > replica_context.settings.message_bytes_max
         if command[0] == EFFECTS_DONE:
             return Error("ERR too many IDs for peer.frame_bytes_max; nothing was discarded") if is_too_large else None
         if is_too_large:
             return Error("ERR the result is larger than peer.frame_bytes_max allows")
-        return result_refusal(group.state.machine, write) or group.admission.refusal_of_result(write)
+        return result_refusal(replica_context.state.machine, write) or replica_context.admission.refusal_of_result(
+            write
+        )

@@ -5,8 +5,6 @@ and the backlog would be in the log, where it cannot be shed (`parts/shedding.py
 limits the weight in flight, and a follower that of each `Forward`, which the leader cannot split.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -25,7 +23,8 @@ class EntryLimit:
         """The weight that takes about ENTRY_NS. 0: only the usual limit applies."""
 
     def on_applied(self, requests: Sequence[Request], taken_ns: int, usual_weight: int) -> None:
-        """An entry has taken at least ENTRY_NS, or there is a limit. `requests`: those that this member knows."""
+        """Adjust the limit after an entry that has taken at least ENTRY_NS, or after any entry while there is a limit.
+        `requests`: those of the entry that this member knows."""
         if not self.weight and sum(len(request.commands) for request in requests) < 2:
             return
         weight = sum(request.weight for request in requests)

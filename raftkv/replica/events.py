@@ -1,17 +1,16 @@
-"""What happens in a Raft group without anybody asking: a part of the group's interface (`Replica.take_events`).
+"""Events: what a replica reports apart from replies to requests, such as a new leader (`Replica.take_events`).
 
 A member takes the events after each turn, and passes them on to those that they concern. Every member applies every
 entry, so each member gets the events of its own clients, in the order of the log.
 """
-
-from __future__ import annotations
 
 from collections.abc import Sequence
 
 import msgspec
 
 from raftkv.commands.replies import Error, Reply
-from raftkv.machine.interface import StreamPosition
+from raftkv.errors import HOW_TO_DEPLOY, ConfigError
+from raftkv.machine.batch import StreamPosition
 
 
 class RoleChanged(msgspec.Struct, frozen=True, gc=False):
@@ -90,7 +89,7 @@ class WaitEnded(msgspec.Struct, frozen=True, gc=False):
 
 
 class WaitLost(msgspec.Struct, frozen=True, gc=False):
-    """A client no longer waits, and nobody here can tell whether it was served. `error` is for the client.
+    """A client no longer waits, and this member cannot tell whether it was served. `error` is for the client.
 
     If it turns out later that the client was served, there is a `ClientServed` as well.
     """
@@ -179,6 +178,25 @@ class Divergence(msgspec.Struct, frozen=True):
     can_replay: bool = False
 
 
+class DiffersSinceRestart(msgspec.Struct, frozen=True):
+    """This follower has restarted, and gives `commands` in the entry `index` another result than its leader. It
+    must exit."""
+
+    index: int
+    commands: list[str]
+
+    def error(self, machine: str, *, can_replay: bool) -> ConfigError:
+        repair = "start it" if can_replay else "rebuild it (--rebuild yes --join ADDRESS)"
+        return ConfigError(
+            "your code",
+            "machine",
+            machine,
+            f"since its restart, this member gives {', '.join(self.commands)} another result than the leader, first in"
+            f" entry {self.index}. The leader keeps the acknowledged data. Restart no other member, and {repair} with"
+            f" the previous code and configuration. Then {HOW_TO_DEPLOY}",
+        )
+
+
 class ReplayAccepted(msgspec.Struct, frozen=True):
     """`machine.accept_replay` has let a replay go on, although it changes the result of these commands."""
 
@@ -237,6 +255,7 @@ Event = (
     | DowntimeAssumed
     | ConsistencyVerdict
     | StateDifference
+    | DiffersSinceRestart
     | Divergence
     | ReplayAccepted
     | GroupDamaged

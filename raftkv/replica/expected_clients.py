@@ -11,8 +11,6 @@ An entry costs several read rounds. So while each round turns several readers in
 next round, until they outnumber the readers. Reads never wait for an entry in flight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -69,7 +67,7 @@ class ExpectedClients:
         return reads._departed > 1 and 0 < self._switched <= reads._returned
 
     def on_arrived(self, clients: int, connections: Sequence[object]) -> None:
-        """A request of these clients has joined the batch. Hot."""
+        """A request of these clients has joined the batch."""
         self._returned += clients
         other = self.other
         if other is not None and other.absent and (switched := other._release(connections)):

@@ -11,8 +11,6 @@ member with a better clock. This needs three clocks. With two, nobody can tell w
 log the difference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -37,15 +35,16 @@ HAND_OVER_AGAIN_MS: Final = 60_000
 
 
 class HealthExchange(Part):
-    """A wrong clock causes the event `WrongClock`: once, and again when this member hands over because of it."""
+    """Exchanges `Health` messages, and watches the clocks. A wrong clock causes the event `WrongClock`: once, and again
+    when this member hands over because of it."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        super().__init__(group)
-        self.clocks = Clocks(group.node.id)
-        self._node = group.node
-        self._links = group.links
-        self._time = group.state.time
-        self._offset_ms_max = group.settings.clock_offset_ms_max
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        super().__init__(replica_context)
+        self.clocks = Clocks(replica_context.node.id)
+        self._node = replica_context.node
+        self._links = replica_context.links
+        self._time = replica_context.state.time
+        self._offset_ms_max = replica_context.settings.clock_offset_ms_max
         self.has_room = True
         """Whether this member's disk has room for entries."""
 
@@ -59,7 +58,7 @@ class HealthExchange(Part):
         """Whether the leader has said that this member does not keep up with the log."""
 
         self.matches: dict[int, int] = {}
-        """How far the members were when a leader last told this one."""
+        """Member -> the last entry on its disk, as a leader has last told this member."""
 
         self.applied: dict[int, int] = {}
         """Member -> the last entry that it has applied, if it has told that on its present link."""
@@ -77,7 +76,7 @@ class HealthExchange(Part):
 
     def on_lead(self) -> None:
         if downtime_ms := self._time.lead(self._node.term, self.clocks.best_ahead_ms, self.clocks.cautious_ahead_ms):
-            self.group.events.append(DowntimeAssumed(downtime_ms))
+            self.replica_context.events.append(DowntimeAssumed(downtime_ms))
         self.tell_all()
 
     # ---- the exchange
@@ -138,8 +137,8 @@ class HealthExchange(Part):
             term=term,
             sampled_ms=sampled_ms,
             is_blank=self._node.is_blank,
-            lagging=sorted(self.group.lagging),
-            applied=self.group.state.applied,
+            lagging=sorted(self.replica_context.lagging),
+            applied=self.replica_context.state.applied,
             is_behind=self._node.is_behind,
         )
 
@@ -163,7 +162,7 @@ class HealthExchange(Part):
             node.transfer_leadership(successor)
         if successor is not None or self._wrong_looks == WRONG_LOOKS_MIN:
             offset_ms = offsets_ms[node.id] if clocks.known > 2 else None
-            self.group.events.append(WrongClock(offset_ms, offsets_ms, successor))
+            self.replica_context.events.append(WrongClock(offset_ms, offsets_ms, successor))
 
     def _successor(self, offsets_ms: dict[int, int]) -> int | None:
         """The best successor among the voters with a right clock. None: there is none, or this member should not hand

@@ -1,25 +1,25 @@
 """The hooks by which `sharding/` joins a running group (`ReplicaContext.attach`). A single group has none.
 
-The third hook adds to the replicated state: `system/state_hook.py`.
+A further hook adds to the replicated state: `system/state_hook.py`.
 """
-
-from __future__ import annotations
 
 from typing import Protocol
 
 from raftkv.commands.replies import Error, Reply
-from raftkv.machine.interface import Batch, Context
+from raftkv.machine.batch import Batch
+from raftkv.machine.interface import Context
 from raftkv.replica.request import Request
 
 
 class OwnerCheck(Protocol):
-    """Judges by this member's state."""
+    """Tells whether a command's keys belong to this group, by this member's state."""
 
-    def check_writes(self, requests: list[Request]) -> None:
-        """Take out of `requests` what is not for this group, or has to wait for a lock. They go on later."""
+    def check_writes(self, requests: list[Request]) -> list[Request]:
+        """Remove from `requests` those that are not for this group, or have to wait for a lock, and return the rest.
+        The hook then retries or answers the removed ones. It also takes over the batches of cross-shard commands."""
 
     def check_reads(self, requests: list[Request]) -> None:
-        """The same for reads that are about to be answered."""
+        """From reads that are about to be answered, remove those that are not for this group, or meet a write lock."""
 
     def is_here(self, argv: list[bytes], database: int) -> bool:
         """Whether this group has the keys of a command, and may execute it."""
@@ -28,14 +28,14 @@ class OwnerCheck(Protocol):
         """Whether this group has a database, or some of its slots."""
 
     def is_foreign_script(self, argv: list[bytes], database: int) -> bool:
-        """Whether a command is a script that one other group runs."""
+        """Whether a command is a script that runs in a single group, which is not this one."""
 
     def refusal_of(self, argv: list[bytes], database: int) -> Error | None:
         """Why no group may execute a command, as far as this member knows. None: one may."""
 
 
 class OtherGroups(Protocol):
-    """What the group hands over, and reports, when there are others."""
+    """The calls by which a replica hands requests to `sharding/`, and reports its progress there."""
 
     def requeue(self, request: Request) -> None:
         """Find the group for a request of this member again (`retries.py`)."""

@@ -33,8 +33,6 @@ commits an empty batch with the new time, and then answers the reads that may sh
 see a key gone on one leader, and back on the next.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import floor
 from typing import Final
@@ -300,7 +298,7 @@ class LogTime:
         Otherwise each new leader would end at once."""
         try:
             self._deadline_ms, self.has_deadline_raised = self._machine.deadline_ms(), False
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
             self._report("deadline_ms", error)

@@ -4,8 +4,6 @@ The first recorded value of an option also holds for all entries before the reco
 searched for it before anything is executed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from itertools import chain
@@ -14,7 +12,8 @@ from typing import Final
 import msgspec
 
 from raftkv.errors import StorageCorrupt
-from raftkv.machine.interface import Batch, StateMachine
+from raftkv.machine.batch import Batch
+from raftkv.machine.interface import StateMachine
 from raftkv.machine.options import Values
 from raftkv.replica.callbacks import initialise
 from raftkv.replica.snapshots.slices import Slices
@@ -28,8 +27,8 @@ READ_BYTES: Final = 1024 * 1024
 
 
 def start_machine(machine: StateMachine, records: Iterable[MachineRecord]) -> SystemMachine:
-    """`records`: those of the snapshot and of the log after it, read only as far as needed. Raises WrongMachine and
-    MemberFailed."""
+    """Give the machine its first recorded options, call its `init`, and return its `SystemMachine`. `records`: those of
+    the snapshot and of the log after it, read only as far as needed. Raises WrongMachine and MemberFailed."""
     system = SystemMachine(machine)
     first_values: Values = {}
     for record in records if system.needs_record else ():
@@ -43,12 +42,12 @@ def start_machine(machine: StateMachine, records: Iterable[MachineRecord]) -> Sy
 
 
 def check_schema(machine: StateMachine, record: MachineRecord | None) -> None:
-    """Raises SchemaChanged, as loading the data would."""
+    """Check the machine against the schema in `record`. Raises SchemaChanged, as loading the data would."""
     SystemMachine(machine).loaded_schemas.follow(record)
 
 
 def record_of_snapshot(slices: Slices) -> MachineRecord | None:
-    """Damage is left for the restore to report."""
+    """Return the snapshot's machine record, if it has one. Damage is left for the restore to report."""
     with suppress(msgspec.DecodeError, StorageCorrupt):
         _, head = next(slices, (0, b""))
         return machine_record_in(head)
@@ -56,7 +55,7 @@ def record_of_snapshot(slices: Slices) -> MachineRecord | None:
 
 
 def records_of(batches: Iterable[Batch | None]) -> Iterator[MachineRecord]:
-    """Damage is left for the replay to report."""
+    """Yield the machine records in these batches. Damage is left for the replay to report."""
     with suppress(StorageCorrupt):
         for argv in chain.from_iterable(batch.commands for batch in batches if batch is not None and batch.system):
             with suppress(msgspec.DecodeError):

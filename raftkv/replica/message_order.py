@@ -1,15 +1,15 @@
-"""What orders the messages of PUBLISH, which bypass the log, among those that the state machine publishes.
+"""Orders the messages of PUBLISH, which bypass the log, among those that the state machine publishes.
+
+Otherwise a script's message could overtake an earlier PUBLISH of the same client, or the reverse.
 
 An entry names the messages that were published before it at the members of its clients, as long as any member may lack
 them (`Batch.published_before`). In turn, a frame of messages names the last entry that has published. The front end of
 each member delivers both in that order (`frontend/parts/pubsub/ordering.py`).
 """
 
-from __future__ import annotations
-
 import msgspec
 
-from raftkv.machine.interface import StreamPosition
+from raftkv.machine.batch import StreamPosition
 
 
 class MessageOrder(msgspec.Struct, gc=False):

@@ -14,8 +14,6 @@ Moments follow the fastest clock. The archive takes them for dates. Commands nev
 group, an entry has a moment only if its stored date lags behind the present (`log_time.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A message waits here for the end of the turn.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftkv.raft.node import Output
@@ -21,7 +19,7 @@ class Outbound:
         """Linked member of another group -> its group."""
 
         self.heard_ms: dict[int, int] = {}
-        """Each of those -> when it was last heard."""
+        """Linked member of another group -> when it was last heard."""
 
         self.sends: list[tuple[int, PeerMessage]] = []
         """The messages that leave with the next turn: (member, message)."""

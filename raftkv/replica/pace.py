@@ -28,8 +28,6 @@ distant    are pipelined, because the round trip costs more than a batch    one 
 ========== ================================================================ ==========================================
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 BATCHES_PER_TRIP: Final = 8

@@ -1,4 +1,5 @@
-"""What a capability of the group looks like: a *part*, such as eviction or the clients that wait.
+"""The base class of the replica's *parts*, and the context that they share. A part implements one capability, such as
+eviction or blocked clients.
 
 `parts/` has the parts that a group could do without. Those that it needs, such as `Proposer`, are beside this file.
 
@@ -9,9 +10,8 @@ pass through the list. A part costs them nothing while it sleeps::
        ^------------------ `poll` returns False
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from random import Random
 from typing import Any, NamedTuple
 
@@ -39,6 +39,9 @@ from raftkv.wire.peer import PeerMessage
 Handlers = Mapping[type, Callable[[int, Any], None]]
 """Type of a message -> the function that takes its sender and the message. It may raise ProtocolError."""
 
+WriteFilter = Callable[[list[Request]], list[Request]]
+"""Takes writes that are about to enter the log, and returns those that continue. It answers or queues the others."""
+
 
 class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     """What all parts of one replica share.
@@ -46,8 +49,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     stored_index: the last entry that was in the log when this member started.
     ask_turn: makes sure that a turn follows soon.
     events: the events since the last `Replica.take_events`.
+    write_filters: what the writes pass at the leader, in this order (`Proposer.propose_requests`).
     awake: the parts that are awake, as keys.
+    handlers: type of a peer's message -> the function that handles it (`Part.messages`).
     barrier_index: this leader proposes nothing until this entry is applied, because it decides what may follow.
+    awaits_first_group: this member proposes nothing, because its group may have been removed (`Fence`).
     is_winding_down: this member begins no further cross-shard commit (`ShardedReplica.wind_down`).
     is_stopping: this member proposes nothing more (`Snapshots.stop_proposing`).
     gets_entries: whether this member gets entries as usual. Otherwise its reads would wait for long, so the leader
@@ -62,6 +68,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     owner_check, other_groups: see `hooks.py`.
     executing: with several groups, the requests that the machine is executing.
     before_entry: gets the moment of each entry before it is applied, while a snapshot waits for one.
+    announcing_pause: surrounds work during which the followers must wait for this leader, even without heartbeats.
+    unrecorded_since_ms: since when this leader refuses writes of an unrecorded schema (`parts/edited_code.py`).
     """
 
     node: Node
@@ -80,9 +88,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     old_writes: OldWrites = msgspec.field(default_factory=OldWrites)
     events: list[Event] = []
     parts: list[Part] = []
+    write_filters: list[WriteFilter] = []
     awake: dict[Part, None] = {}
     handlers: dict[type, Callable[[int, Any], None]] = {}
     barrier_index: int = 0
+    awaits_first_group: bool = False
     is_winding_down: bool = False
     is_stopping: bool = False
     gets_entries: bool = True
@@ -97,6 +107,8 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
     other_groups: OtherGroups | None = None
     executing: Sequence[Request] = ()
     before_entry: Callable[[int], None] | None = None
+    announcing_pause: Callable[[], AbstractContextManager[None]] = nullcontext
+    unrecorded_since_ms: int | None = None
 
     @property
     def may_propose(self) -> bool:
@@ -108,6 +120,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
             and self.state.applied >= node.term_start
             and self.state.applied >= self.barrier_index
             and node.transferring is None
+            and not self.awaits_first_group
             and not self.is_outvoted
             and not self.is_stopping
         )
@@ -135,17 +148,20 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         return stays and member not in self.lagging and member not in node.behind and not node.has_full_window(member)
 
     def requeue_allowed(self, requests: list[Request]) -> None:
-        """Queue requests again that were in flight, and certainly not executed. See `permissions.py`."""
+        """Queue requests again that were in flight, and certainly not executed. Refuse those whose clients have lost a
+        permission meanwhile (`permissions.py`)."""
         self.pending.requeue(self.permissions.enforce(requests))
 
     def without_old_writes(self, requests: list[Request]) -> list[Request]:
-        """See `OldWrites.shed_from`."""
+        """Shed the old writes of clients that have left, and return the other requests (`OldWrites`)."""
         return self.old_writes.shed_from(requests, self.state.time.read_clock())
 
     def attach(self, owner_check: OwnerCheck, other_groups: OtherGroups, parts: Sequence[Part]) -> None:
-        """The cluster has several groups from now on. The new `parts` get all calls but `on_applied`."""
+        """Install the hooks and parts of `sharding/`, because the cluster has several groups from now on. The new
+        `parts` get all calls but `on_applied`."""
         self.named_group, self.owner_check, self.other_groups = self.settings.group, owner_check, other_groups
         self.admission.named_group = self.named_group
+        self.write_filters = [owner_check.check_writes, *self.write_filters]  # only the owner may judge a write
         self.parts = [*self.parts, *parts]
         for part in parts:
             self.handlers.update(part.messages())
@@ -162,7 +178,7 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
         return error.in_group(self.named_group) if self.named_group else error
 
     def send(self, member: int, message: PeerMessage) -> None:
-        """Send a message to a member, which may be this one. So the leader's clients take the same way as all."""
+        """Send a message to a member, which may be this one. So the leader's own clients need no separate code."""
         if member == self.node.id:
             self.handlers[type(message)](member, message)
         else:
@@ -170,8 +186,11 @@ class ReplicaContext(msgspec.Struct, kw_only=True, eq=False):
 
 
 class Tick(NamedTuple):
-    """timed_out_ms: requests that arrived before this time have waited too long for a majority.
-    leaderless_ms: the same for requests that wait for a leader."""
+    """The times that `Part.on_tick` gets.
+
+    timed_out_ms: requests that arrived before this time have waited too long for a majority.
+    leaderless_ms: the same for requests that wait for a leader.
+    """
 
     now_ms: int
     timed_out_ms: int
@@ -194,22 +213,22 @@ class Applied(msgspec.Struct, gc=False):
 
 
 class Part:
-    """A part overrides only the methods that it needs."""
+    """One capability of the replica. A subclass overrides only the methods that it needs."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        self.group = group
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        self.replica_context = replica_context
 
     def messages(self) -> Handlers:
         """Return the messages of other members that this part handles."""
         return {}
 
     def wake(self) -> None:
-        """This part has work, or waits for something."""
-        self.group.awake[self] = None
-        self.group.ask_turn()
+        """Have this part polled in each turn, until `poll` returns False."""
+        self.replica_context.awake[self] = None
+        self.replica_context.ask_turn()
 
     def poll(self) -> bool:
-        """Do what has to be done in this turn, before writes and reads go. Return whether to stay awake."""
+        """Do this turn's work, before the waiting writes and reads are handled. Return whether to stay awake."""
         return False
 
     def work(self) -> bool:
@@ -233,7 +252,8 @@ class Part:
         state, asked for effects, served waiting clients, removed keys by themselves or raised exceptions."""
 
     def on_restored(self) -> None:
-        """A snapshot of the leader has replaced the state. Nobody knows what the skipped entries have done."""
+        """A snapshot of the leader has replaced the state. `on_applied` is not called for the entries that it
+        covers."""
 
     def on_settings(self) -> None:
         """`ReplicaContext.settings` has changed."""

@@ -4,8 +4,6 @@ After an ACL change, `Retries.reconsider` checks the queued requests. It cannot 
 forwarded or running as a speculative read. They must be checked here before they are retried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.commands.failures import RIGHTS_CHANGED
@@ -18,7 +16,8 @@ class Permissions:
         """Whether the senders of a request may still send its commands. The front end provides it."""
 
     def is_allowed(self, request: Request) -> bool:
-        """A forwarded request is checked by the member of its client."""
+        """Whether the request may still be executed. A forwarded request always may, because the member of its client
+        checks it."""
         return request.responder.remote or self.is_still_allowed(request.original)
 
     def enforce(self, requests: list[Request]) -> list[Request]:

@@ -1,7 +1,5 @@
 """Reads without commands: a request for the read index, and a barrier that waits until it is applied."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -19,7 +17,8 @@ def read_index_request(
     remote: bool = False,
     readonly: bool = False,
 ) -> Request:
-    """`on_index` gets the leader's answer, or None if this member is the confirmed leader and has applied the index.
+    """Return a request for the read index. `on_index` gets the leader's answer, or None if this member is the confirmed
+    leader and has applied the index.
 
     remote, readonly: see `Responder`.
     """
@@ -43,33 +42,34 @@ class _IndexResponder(OwnResponder):
         self.on_failure(error)
 
 
-class ReadBarrier(OwnResponder):
+class BarrierResponder(_IndexResponder):
+    """The responder of a `ReadBarrier`. Unlike other reads without commands, its request does not wait for keys to
+    expire. The leader cannot recognize the request of a follower, which therefore does wait."""
+
+
+class ReadBarrier:
     """A test of whether this member has applied every write that was acknowledged before the barrier was created.
 
-    It decides that for every copy of the data: tools ask by RAFT.STALENESS, and the member's own copies wait in
+    Every backup, export and save depends on it: tools ask by RAFT.STALENESS, and the member's own copies wait in
     `runtime/saves/current_snapshot.py`. It needs a quorum, but no log entry, so it passes while the disks hang or are
-    full.
+    full. Only at a follower, it also waits for the entry that removes expired keys, if there are any.
 
     applied: returns the last entry that this member has applied.
     """
-
-    readonly = True
 
     def __init__(self, submit: Callable[[Request], object], applied: Callable[[], int]) -> None:
         self.index: int | None = None
         self.has_failed = False
         self._applied = applied
-        submit(Request(READ, [], IN_DATABASE_0, 0, self, INTERNAL))
+        responder = BarrierResponder(self._on_index, self._on_failure, readonly=True)
+        submit(Request(READ, [], IN_DATABASE_0, 0, responder, INTERNAL))
 
     @property
     def is_passed(self) -> bool:
         return self.index is not None and self._applied() >= self.index
 
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self.index = self._applied()
+    def _on_index(self, index: int | None) -> None:
+        self.index = self._applied() if index is None else index
 
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self.index = int(replies[0])
-
-    def on_failed(self, error: Failure) -> None:
+    def _on_failure(self, error: Failure) -> None:
         self.has_failed = True

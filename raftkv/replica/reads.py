@@ -1,5 +1,9 @@
 """Linearizable reads, on the leader and on the other members.
 
+A GET must see every write that was acknowledged before it arrived. A member's state alone cannot ensure that: a
+follower may be behind, and a leader may be deposed without knowing it. So a read waits until a quorum has confirmed the
+leader, and until the member has applied the *read index*, which covers all those writes.
+
 **On the leader** (`LeaderReads`)::
 
     waiting  --round begins-->  in the round  --a quorum answers-->  confirmed  --applied-->  answered
@@ -9,7 +13,7 @@ Reads that arrive during a round (`raft/reads.py`) wait for the next one. `pace.
 
 While a round is in flight, the leader *reads ahead*: it looks up the answers, and keeps them until the round is
 confirmed. That is as good as reading afterwards, because the state was read after the commands had arrived, at or
-after their read index. If the round fails, nobody sees the answers. So the time of the round trip is used.
+after their read index. If the round fails, the answers are dropped. So reading overlaps with the round trip.
 
 With a lease there is no round. The leader looks up the answers, and then asks the clock whether the lease still holds.
 If it does not, a round begins.
@@ -37,8 +41,6 @@ also waits until it knows which of them are committed, and reads ahead only from
 round, the read index includes them all. They may bring deadlines that have passed, so those are checked afterwards.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -57,24 +59,25 @@ from raftkv.raft.follower_commit import is_settled
 from raftkv.raft.reads import ROUND_PATIENCE_MS
 from raftkv.raft.state import LEADER
 from raftkv.replica.admission import read_one_by_one
+from raftkv.replica.expiry_entries import ExpiryEntries
 from raftkv.replica.pace import ReadPace
 from raftkv.replica.part import ReplicaContext
-from raftkv.replica.proposer import Proposer
-from raftkv.replica.read_index import ReadBarrier
+from raftkv.replica.read_index import BarrierResponder
 from raftkv.replica.request import INTERNAL, Request, RequestBatch, answer, by_age, join, part_ids, prepare
 
 ROUND_WEIGHT_MAX: Final = 4 * 1024 * 1024
-"""The weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
-together, and nobody else is served meanwhile."""
+"""The maximum weight of the reads of one round, if it has several (`Request.weight`). All reads of a round are answered
+together, and no other client is served meanwhile."""
 
 UNANSWERED_MAX: Final = 3
-"""A member that is near its leader has one read index request in flight, and up to so many if answers are late."""
+"""The most read index requests that a member near its leader has in flight when answers are late. Usually it has
+one."""
 
 
 class _Round(msgspec.Struct, eq=False):
     """A read round, and the reads that wait for it.
 
-    number: that of `raft/reads.py`. None: the leader holds a lease.
+    number: the round's number in `raft/reads.py`. None: the leader holds a lease, and asks no quorum.
     announced: the highest announced index at its beginning.
     unchecked_ms: the running time up to which deadlines must be checked after applying those entries. 0: no check.
     replies: the answers, if they were read ahead.
@@ -94,19 +97,21 @@ class _Round(msgspec.Struct, eq=False):
 class LeaderReads:
     """The reads that the leader serves, from the beginning of their round to their replies."""
 
-    def __init__(self, group: ReplicaContext, proposer: Proposer, reader: ReadExecutor) -> None:
+    def __init__(self, replica_context: ReplicaContext, expiry: ExpiryEntries, reader: ReadExecutor) -> None:
         self.rounds: deque[_Round] = deque()
         """The rounds in flight, oldest first."""
 
         self.confirmed: deque[_Round] = deque()
+        """The rounds that are confirmed, and wait until their read index is applied."""
+
         self.awaits_clock = False
         """Whether answers were just read by lease, so that a turn has to look at the clock before they are sent."""
 
-        self._group = group
-        self._node = group.node
-        self._state = group.state
-        self._pending = group.pending
-        self._proposer = proposer
+        self._replica_context = replica_context
+        self._node = replica_context.node
+        self._state = replica_context.state
+        self._pending = replica_context.pending
+        self._expiry = expiry
         self._reader = reader
 
     # ---- beginning
@@ -126,13 +131,19 @@ class LeaderReads:
         requests = reads.take(ROUND_WEIGHT_MAX)
         if not requests:
             return
-        read_index, self._proposer.read_ms = node.log.commit, node.now_ms
-        if self._proposer.has_deadline_passed and (deadline_ms := self._reader.awaited_ms(requests, time.now_ms)):
-            read_index = self._proposer.index_after(deadline_ms)
+
+        # Only an entry can expire a key. If these reads could find an expired one, they wait for such an entry.
+        read_index, self._expiry.read_ms = node.log.commit, node.now_ms
+        if self._expiry.has_deadline_passed and (deadline_ms := self._reader.awaited_ms(requests, time.now_ms)):
+            read_index = self._expiry.index_after(deadline_ms)
+
         began_ns = self._state.meter.begin_long()
         has_lease = node.lease_from_ms is not None and node.holds_lease
         number = None if has_lease else node.begin_read_round()
-        announced, unchecked_ms = node.announcements.highest, time.now_ms if self._group.lacks_announced else 0
+        announced, unchecked_ms = (
+            node.announcements.highest,
+            time.now_ms if self._replica_context.lacks_announced else 0,
+        )
         self.rounds.append(
             _Round(requests, read_index, node.term, number, node.now_ms, began_ns, announced, unchecked_ms)
         )
@@ -140,14 +151,14 @@ class LeaderReads:
 
     def without_round(self) -> tuple[int, int]:
         """The answer to a read index request that needs no round: the read index, and `ForwardReply.time_ms`."""
-        self._proposer.read_ms = self._node.now_ms
-        may_miss_deadline = self._proposer.has_deadline_passed or self._group.lacks_announced
+        self._expiry.read_ms = self._node.now_ms
+        may_miss_deadline = self._expiry.has_deadline_passed or self._replica_context.lacks_announced
         return self._node.commit_bound, self._state.time.now_ms if may_miss_deadline else 0
 
     # ---- in flight
 
     def settle(self) -> None:
-        """See which rounds are confirmed. If leadership was lost, their reads are tried again."""
+        """Move the confirmed rounds from `rounds` to `confirmed`. If leadership was lost, their reads are retried."""
         node, rounds = self._node, self.rounds
         self.awaits_clock = False
         while rounds:
@@ -156,6 +167,8 @@ class LeaderReads:
             if node.role is not LEADER or node.term != oldest.term:
                 self._pending.requeue(rounds.popleft().requests)
                 continue
+
+            # The lease may have ended before the answers were read, so a quorum must confirm them after all.
             if oldest.number is None and oldest.replies is not None and not node.holds_lease:
                 oldest.number = node.begin_read_round()
             is_confirmed = (
@@ -163,6 +176,8 @@ class LeaderReads:
             )
             if not is_confirmed:
                 return
+
+            # A follower may have acknowledged the writes of an announced entry, and the reads must not miss them.
             if oldest.announced > oldest.read_index:
                 assert oldest.number is not None  # a leader with leases announces nothing
                 if not is_settled(node, oldest.announced, oldest.number):
@@ -184,6 +199,7 @@ class LeaderReads:
                 continue
             self._pending.reads.on_answered(done.requests)
             answer(done.requests, self._reader.read_requests(done.requests) if done.replies is None else done.replies)
+
         for each in self.rounds:
             if each.replies is None and each.read_index <= applied and each.announced <= applied:
                 if self._misses_deadline(each):
@@ -194,13 +210,13 @@ class LeaderReads:
 
     def _misses_deadline(self, round_: _Round) -> bool:
         """Whether announced entries have brought a deadline that had passed when the round began."""
-        return self._reader.needs_time(round_.requests, round_.unchecked_ms) and self._proposer.has_deadline_passed
+        return self._reader.needs_time(round_.requests, round_.unchecked_ms) and self._expiry.has_deadline_passed
 
     def _wait_for_time(self, round_: _Round) -> None:
         """Let a confirmed round wait for an entry that tells the machine the time."""
-        self._group.ask_turn()
-        if self._group.may_propose and self._node.term == round_.term:
-            round_.read_index = self._proposer.index_after(round_.unchecked_ms)
+        self._replica_context.ask_turn()
+        if self._replica_context.may_propose and self._node.term == round_.term:
+            round_.read_index = self._expiry.index_after(round_.unchecked_ms)
             self.confirmed.appendleft(round_)
         else:
             self._pending.requeue(round_.requests)
@@ -224,22 +240,24 @@ class LeaderReads:
 class ReadExecutor:
     """The caller of the state machine's `handle_read`, on any member. It does not check that the state is current."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        self._group = group
-        self._machine = group.state.machine
-        self._admission = group.admission
-        self._time = group.state.time
-        self._report = group.report
-        self._meter = group.state.meter
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        self._replica_context = replica_context
+        self._machine = replica_context.state.machine
+        self._admission = replica_context.admission
+        self._time = replica_context.state.time
+        self._report = replica_context.report
+        self._meter = replica_context.state.meter
 
     def awaited_ms(self, requests: Sequence[Request], now_ms: int) -> int:
-        """The running time that the machine must be told before it answers these reads, which have arrived by
-        `now_ms`. 0: it knows enough."""
+        """The running time that an entry must reach before these reads, which have arrived by `now_ms`, may be
+        answered. 0: they need no further entry."""
+        # A read without commands names no keys, so it waits for all deadlines. Only a `ReadBarrier` waits for none.
         if not all(request.commands for request in requests):
-            reads = [request for request in requests if not isinstance(request.responder, ReadBarrier)]
+            reads = [request for request in requests if not isinstance(request.responder, BarrierResponder)]
             if len(reads) == len(requests):
                 return now_ms
             return self.awaited_ms(reads, now_ms) if reads else 0
+
         awaited_ms = self._machine.inspection_part.last_deadline_ms(*join(requests), now_ms)
         if awaited_ms is None:
             return now_ms
@@ -254,22 +272,23 @@ class ReadExecutor:
     def read_requests(self, requests: list[Request]) -> list[Reply]:
         """Answer the reads of one round. They share one limit of work, so a very long one is answered alone. Otherwise
         the others would get an error. Reads for another group, or of locked keys, are taken out of `requests`."""
-        group = self._group
-        if group.owner_check is not None:
-            group.owner_check.check_reads(requests)
-            group.executing = requests
+        replica_context = self._replica_context
+        if replica_context.owner_check is not None:
+            replica_context.owner_check.check_reads(requests)
+            replica_context.executing = requests
             self._meter.parts = part_ids(requests)
         if len(requests) > 1 and requests[0].weight > ROUND_WEIGHT_MAX:
             replies = self.read(*join(requests[:1])) + self.read(*join(requests[1:]))
         else:
             replies = self.read(*join(requests))
-        group.executing = self._meter.parts = ()
+        replica_context.executing = self._meter.parts = ()
         return replies
 
     def read(self, commands: list[list[bytes]], databases: Mapping[int, int]) -> list[Reply]:
-        if self._group.is_outvoted:
+        """Execute reads on the applied state, and return their replies."""
+        if self._replica_context.is_outvoted:
             return [DIVERGED] * len(commands)
-        context = self._group.state.read_context(databases)
+        context = self._replica_context.state.read_context(databases)
         handle = self._handle if self._machine.has_transactions else self._handle_unwrapped
         if self._admission.version_check is None and not self._admission.arguments.concern(commands):
             return handle(context, commands)
@@ -286,10 +305,11 @@ class ReadExecutor:
         return [self._handle(msgspec.structs.replace(context, databases=transaction.databases), transaction.commands)]
 
     def _handle(self, context: ReadContext, commands: list[list[bytes]]) -> list[Reply]:
+        """Call `handle_read`. If it raises, repeat each command alone, so that only the faulty one gets an error."""
         mark = self._meter.begin()
         try:
             replies = checked_replies("handle_read", self._machine.handle_read(context, commands), len(commands))
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
             self._meter.end(mark, ())
@@ -305,7 +325,7 @@ class ReadExecutor:
 class FollowerReads:
     """The reads that a follower or learner serves from its own state, once it has applied their read index."""
 
-    def __init__(self, group: ReplicaContext, reader: ReadExecutor) -> None:
+    def __init__(self, replica_context: ReplicaContext, reader: ReadExecutor) -> None:
         self.answered = 0
         """How many reads were answered here since the start."""
 
@@ -316,12 +336,14 @@ class FollowerReads:
         """The read index requests in flight."""
 
         self.confirmed: deque[ReadIndexRequest] = deque()
-        self._needs_round = False
-        """`ReadIndexRequest.needs_round` of the next request."""
+        """The answered read index requests, whose reads wait until that index is applied."""
 
-        self._group = group
-        self._node = group.node
-        self._state = group.state
+        self._needs_round = False
+        """Whether the next read index request must take a read round (`ReadIndexRequest.needs_round`)."""
+
+        self._replica_context = replica_context
+        self._node = replica_context.node
+        self._state = replica_context.state
         self._reader = reader
 
     @property
@@ -363,7 +385,7 @@ class FollowerReads:
             self.confirmed.append(index_request)
 
     def on_own_answer(self, index_request: ReadIndexRequest) -> None:
-        """This member leads by now, and has applied the read index."""
+        """This member has become the leader, and has answered its own request. So the read index is applied."""
         self.on_answered(index_request, self._state.applied)
 
     def on_failed(self, index_request: ReadIndexRequest, tell: Callable[[Request], None]) -> None:
@@ -384,9 +406,9 @@ class FollowerReads:
                 self.answered += request.clients
             answer(requests, self._reader.read_requests(requests))
         if self._node.role is LEADER:  # this member was elected since it asked, so some reads must ask again
-            self._group.pending.reads.add_all(self.requeue())
+            self._replica_context.pending.reads.add_all(self.requeue())
         if self.wants_turn:
-            self._group.ask_turn()
+            self._replica_context.ask_turn()
 
     def retry_uncommitted(self) -> None:
         """Retry the reads whose read index is an announced entry that this member cannot commit soon. After a change of
@@ -396,7 +418,7 @@ class FollowerReads:
         for index_request in [each for each in self.confirmed if each.read_index > node.log.commit]:
             if index_request.term != node.term:
                 self.confirmed.remove(index_request)
-                self._group.pending.requeue(index_request.requests)
+                self._replica_context.pending.requeue(index_request.requests)
             elif index_request.time_ms and self._is_sync_late:
                 self.confirmed.remove(index_request)
                 self._retry_with_round(index_request.requests)

@@ -1,26 +1,25 @@
-"""Requests: some commands on their way through the group, and the `Responder` that waits for their replies.
+"""Requests: commands on their way through the replica, and the `Responder` that waits for their replies.
 
-Exactly one method of a responder is called, exactly once. The method tells what is certain:
+A failed command such as INCR may be retried only if it was certainly not executed. So a responder has one method for
+each outcome. Exactly one of them is called, exactly once:
 
 ``on_replies``   The commands were executed here. The replies are values: a slice of a longer list.
 ``on_encoded``   The commands were executed by another member, which has encoded the replies.
 ``on_redirect``  The commands were not executed. Ask the named member.
 ``on_not_done``  The commands were certainly not executed, and never will be.
-``on_unknown``   Nobody here can tell whether the commands were, or still will be, executed.
+``on_unknown``   This member cannot tell whether the commands were, or still will be, executed.
 
 **Requests that wait** are in `PendingRequests`: they are not in the log, in no read round, and not on their way to the
 leader. A request that was certainly not executed comes back there, and is tried again under its old deadline, by
 this member or by the next leader. Requests of other members do not come back: their own member decides.
-`pace.py` says when the waiting requests go.
+`pace.py` says when the waiting requests leave as a batch.
 """
-
-from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import itemgetter
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 import msgspec
 
@@ -32,8 +31,6 @@ from raftkv.machine.internal_commands import LAST_CHANGE
 from raftkv.replica.expected_clients import ExpectedClients
 from raftkv.replica.pace import Pace, ReadPace
 from raftkv.wire.resp_values import error_in
-
-_T = TypeVar("_T")
 
 BAD_ADDRESS: Final = Error("ERR invalid address: host:port is wanted, with a host name or IP address")
 TOO_LONG_TO_WAIT: Final = Error("ERR the command is too long to wait; it was not carried out")
@@ -50,26 +47,28 @@ LONG_WEIGHT: Final = 2 * 1024 * 1024
 """A request of more weight is long: it has 2 MB, or takes about 50 ms."""
 
 WAITER_BYTES_MAX: Final = 1024 * 1024
-"""The most that one waiting command may count (`waiting_bytes`)."""
+"""The maximum size of one blocked command, such as a BLPOP, by `waiting_bytes`."""
 
 _WAITING_ARG_BYTES: Final = 256
 
 
 def waiting_bytes(command: list[bytes]) -> int:
-    """Return how much a waiting command counts. Each argument counts more than its length, because it may be a key, and
-    members have a queue for each key that clients wait for."""
+    """Return the size that a blocked command counts for. Each argument counts more than its length, because it may be a
+    key, and members have a queue for each key that clients wait for."""
     return sum(map(len, command)) + _WAITING_ARG_BYTES * len(command)
 
 
 def refusal_to_wait(size_bytes: int, others_bytes: int, all_bytes_max: int) -> Error | None:
-    """Return why a command cannot wait, or None if it can. `others_bytes`: what the commands count that wait already.
-    `all_bytes_max`: what all may count together."""
+    """Return why a command may not block, or None if it may. `others_bytes`: the size of the commands that are blocked
+    already. `all_bytes_max`: the limit for all together."""
     if size_bytes > WAITER_BYTES_MAX:
         return TOO_LONG_TO_WAIT
     return TOO_MANY_WAIT if others_bytes + size_bytes > all_bytes_max else None
 
 
 class Responder(Protocol):
+    """The receiver of a request's result. The module's docstring explains the methods."""
+
     __slots__ = ()
 
     resp3: bool
@@ -115,7 +114,7 @@ class OwnResponder(ABC):
 
     @abstractmethod
     def on_failed(self, error: Failure) -> None:
-        """The commands were not executed, or nobody knows whether they were."""
+        """The commands were not executed, or their outcome is unknown."""
 
     def on_redirect(self, leader_id: int) -> None:
         self.on_failed(LEADERSHIP_LOST)
@@ -128,7 +127,7 @@ class OwnResponder(ABC):
 
 
 class ErrorResponder(OwnResponder):
-    """For a request of which only success matters. `on_end` gets the first error, or None."""
+    """A responder that only tells success from failure. `on_end` gets the first error, or None."""
 
     def __init__(self, on_end: Callable[[Error | None], None]) -> None:
         self._on_end = on_end
@@ -144,7 +143,7 @@ class ErrorResponder(OwnResponder):
 
 
 NOBODY: Final = ErrorResponder(lambda _: None)
-"""For a request whose outcome does not matter."""
+"""The responder of a request whose outcome does not matter."""
 
 
 class SharedResponder(Responder, Protocol):
@@ -168,7 +167,7 @@ class Requester(Protocol):
 
     @property
     def account(self) -> Any:
-        """Its user. Only `Permissions.is_still_allowed` looks at it."""
+        """The client's ACL user. Only `Permissions.is_still_allowed` looks at it."""
 
 
 INTERNAL: Final[Sequence[Requester]] = ()
@@ -178,13 +177,13 @@ INTERNAL: Final[Sequence[Requester]] = ()
 class Route(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Marks a request as one of several that carry out a client's request in different groups. It is never redirected.
 
-    share: a digest of the slots that its group must own. Empty: its keys decide.
+    slots_digest: a digest of the slots that its group must own. Empty: its keys decide.
     stands_for: the client's request, if permissions cannot be checked by the commands of this one.
     may_be_shed: whether it has whole commands of the client, so that refusing it leaves none half done.
     carries: the clients' requests in a cross-shard batch. If the batch is refused, they are tried again.
     """
 
-    share: bytes = b""
+    slots_digest: bytes = b""
     stands_for: Request | None = None
     may_be_shed: bool = False
     carries: Sequence[Request] = ()
@@ -207,7 +206,8 @@ class Request(msgspec.Struct, gc=False, eq=False):
     cost: about how many microseconds its long commands take (`StateMachine.steps_of`).
     goes_alone: whether it gets a `Forward` of its own, because a group has refused it, or may let it wait.
     may_redirect: False if a follower serves it even with `client.routing = "redirect"`.
-    has_client: False if nobody will send a further request because this one is answered.
+    has_client: False if the reply prompts no client to send another request, so that no batch should wait for one.
+    route: set if the request is one of several for different shards.
     held_ms: how long this long request was already told to wait for short ones (`Timeouts.hold_long`).
     """
 
@@ -230,13 +230,14 @@ class Request(msgspec.Struct, gc=False, eq=False):
     held_ms: int = 0
 
     @property
-    def share(self) -> bytes:
-        return b"" if self.route is None else self.route.share
+    def slots_digest(self) -> bytes:
+        return b"" if self.route is None else self.route.slots_digest
 
     @property
     def is_part(self) -> bool:
-        """Whether it is one shard's part of cross-shard commands, which their client's member counts."""
-        return bool(self.commands) and (bool(self.share) or self.commands[0][:1] == [LAST_CHANGE])
+        """Whether this is one shard's part of cross-shard commands. A part is timed, but is no call in the statistics,
+        because the client's member counts the whole commands."""
+        return bool(self.commands) and (bool(self.slots_digest) or self.commands[0][:1] == [LAST_CHANGE])
 
     @property
     def original(self) -> Request:
@@ -255,7 +256,7 @@ class Request(msgspec.Struct, gc=False, eq=False):
 
 
 Submit = Callable[[Request], None]
-"""See `Replica.submit`."""
+"""A function that queues a request, such as `Replica.submit`."""
 
 
 def split_weight(weight: int, size_bytes: int) -> tuple[int, int]:
@@ -291,7 +292,7 @@ def _join_admitted(
 
 
 def part_ids(requests: Iterable[Request]) -> set[int]:
-    """See `Meter.parts`."""
+    """The `id` of each command that is one shard's part of a cross-shard command, for `Meter.parts`."""
     return {id(argv) for request in requests if request.is_part for argv in request.commands}
 
 
@@ -345,13 +346,14 @@ def databases_of(commands: list[list[bytes]], databases: Mapping[int, int]) -> s
     return {*databases.values()} if len(databases) == len(commands) else {0, *databases.values()}
 
 
-def between(start: int, stop: int, values: Mapping[int, _T]) -> dict[int, _T]:
-    """The values at these positions, which count from 0 again."""
+def between[T](start: int, stop: int, values: Mapping[int, T]) -> dict[int, T]:
+    """The values at the positions from `start` to before `stop`, renumbered from 0."""
     return {position - start: values[position] for position in range(start, stop) if position in values}
 
 
 def prepare(requests: Sequence[Request], replies: list[Reply]) -> None:
-    """Show the replies to those responders that can prepare them, before it is certain that they will be sent."""
+    """Let the responders of several clients prepare their replies while the read round is still in flight. If the round
+    fails, these replies are never sent."""
     start = 0
     for request in requests:
         stop = start + len(request.commands)
@@ -383,6 +385,8 @@ def with_errors(errors: Mapping[int, Error], replies: list[Reply]) -> list[Reply
 
 
 class PendingRequests:
+    """The requests that wait for a turn, by kind. They are certainly not executed yet."""
+
     __slots__ = ("admin", "reads", "writes")
 
     def __init__(self) -> None:
@@ -391,13 +395,12 @@ class PendingRequests:
         self.writes.expected.other = self.reads.expected
         self.reads.expected.other = self.writes.expected
         self.admin: list[Request] = []
-        """`Replica.submit` adds each request to the collection of its kind."""
 
     def __bool__(self) -> bool:
         return bool(self.writes.clients or self.reads.clients or self.admin)
 
     def on_quiet(self) -> None:
-        """Nothing has arrived for a moment. The waiting requests should go now."""
+        """Nothing has arrived for a moment, so both batches stop waiting for more clients."""
         self.writes.on_quiet()
         self.reads.on_quiet()
 
@@ -416,7 +419,7 @@ class PendingRequests:
                 self.reads.add(request)
 
     def take_all(self) -> list[Request]:
-        """Give away all requests, because this member does not lead."""
+        """Remove and return all requests, because this member does not lead."""
         requests = [*self.writes.take_all(), *self.reads.take_all(), *self.admin]
         self.admin = []
         return requests
@@ -428,14 +431,14 @@ class PendingRequests:
 
 
 class RequestBatch:
-    """The waiting requests of one kind."""
+    """The queue of reads or of writes from which the next read round, read index request or entry is taken."""
 
     __slots__ = ("_is_overtaken", "_requests", "clients", "expected", "holds_long", "pace")
 
     def __init__(self, pace: Pace | None = None, *, waits_for_rounds: bool = False) -> None:
         self._requests: deque[Request] = deque()
         self.clients = 0
-        """How many clients wait. 0 exactly when the batch is empty, so hot code tests this field."""
+        """How many clients wait. 0 exactly when the batch is empty, so each turn tests this, without a call."""
 
         self.pace = pace or Pace()
         self.expected = ExpectedClients(self.pace, waits_for_rounds=waits_for_rounds)
@@ -460,7 +463,7 @@ class RequestBatch:
         return next((request for request in self._requests if request.weight > LONG_WEIGHT), None)
 
     def on_arrived(self, request: Request) -> None:
-        """Add a request that has not waited here before. Hot."""
+        """Add a request that has not waited here before, and count its clients as back (`expected_clients.py`)."""
         self.add(request)
         self.expected.on_arrived(request.clients, request.senders)
 
@@ -484,8 +487,8 @@ class RequestBatch:
 
     def take(self, weight_max: int) -> list[Request]:
         """Take the oldest requests, and all others that have room in `weight_max` together. So short requests overtake
-        long ones. A request that has no room even alone goes alone, after others have overtaken it once. So nobody
-        waits for ever. Returns nothing if only long requests wait while `holds_long`."""
+        long ones. A request that has no room even alone goes alone, after others have overtaken it once. So no request
+        starves. Returns nothing if only long requests wait while `holds_long`."""
         assert (self.clients == 0) == (not self._requests)
         self.expected.on_taken(self.clients)
         if self.holds_long:
@@ -533,12 +536,12 @@ class RequestBatch:
         return late
 
     def on_begun(self, requests: Iterable[Request], now_ms: int) -> None:
-        """These requests have been taken as a batch."""
+        """Tell the pace that these requests have left as a batch."""
         if not self.pace.waits:
             self.pace.on_begun(sum([request.weight for request in requests]), now_ms)
 
     def on_answered(self, requests: Iterable[Request]) -> None:
-        """These requests have just been answered. Their clients may come back."""
+        """Expect the clients of these answered requests to send more, so that the next batch can wait for them."""
         clients, is_forwarded = 0, False
         connections: list[Requester] = []
         for request in requests:

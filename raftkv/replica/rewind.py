@@ -1,14 +1,13 @@
 """The rewind: how the state returns to where it was before an entry, so that a command of that entry is undone
 (`machine/undo.py`).
 
-The newest snapshot is loaded, and the log after it is applied again. Nobody hears of these entries a second time: they
+The newest snapshot is loaded, and the log after it is applied again. These entries are replayed silently: they
 cause no reply, message, effect or statistics. So a rewind takes as long as a restart, and other commands pay nothing.
 
-A replay may meet many undone commands before there is another snapshot. So a rewind that passes one of them leaves a
-snapshot in memory, from which the next rewind begins. No entry is then applied more than three times.
+A rewind keeps no copy of the state, which would double the memory of all members at once. So until the next snapshot is
+stored, each rewind repeats the same entries, in which it refuses the earlier undone commands at once. The cooldowns
+keep such rewinds few (`undo_limits.py`).
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -34,7 +33,7 @@ class Snapshot(NamedTuple):
 
 
 class Rewinder:
-    """Whoever applies a log makes one for its state, before the first entry.
+    """Provides `ReplicatedState.rewind`. Any code that applies a log creates one for its state, before the first entry.
 
     stored: returns the newest stored snapshot that the state has reached, if there is any.
     entries_after: yields the entries after an index again.
@@ -53,13 +52,15 @@ class Rewinder:
         self._entries_after = entries_after
         self._before = before
         self._first_options = state.system_machine.options.in_use
-        self._in_memory: Snapshot | None = None
+        self._first_state: Snapshot | None = None
+        """The state before the first entry, until a snapshot is stored."""
+
         if isinstance(undoing := state.machine.inspection_part, Undoing):
             state.rewind = partial(self._rewind, undoing)
             if stored() is None:
-                self._keep_in_memory(term=0)
+                self._keep_first_state()
 
-    def _keep_in_memory(self, term: int) -> None:
+    def _keep_first_state(self) -> None:
         state = self._state
         try:
             slices = list(all_slices(state.system_machine.snapshot(), snapshot_slices(state.machine)))
@@ -67,34 +68,32 @@ class Rewinder:
             if isinstance(error, Unsupported) and not state.applied:  # it takes none, on any member
                 state.rewind = None
         else:
-            self._in_memory = Snapshot(state.meta(term, ""), slices.__iter__)
+            self._first_state = Snapshot(state.meta(0, ""), slices.__iter__)
 
     def forget_until(self, index: int) -> None:
-        """A snapshot with this entry is stored."""
-        if self._in_memory is not None and self._in_memory.meta.index <= index:
-            self._in_memory = None
+        """Forget the first state and the undos up to `index`. A snapshot with this entry is stored, so no rewind will
+        pass them again."""
+        self._first_state = None
         self._state.undone = {at: each for at, each in self._state.undone.items() if at > index}
 
     def _rewind(self, undoing: Undoing, undone: Undone) -> None:
-        """Raises StorageCorrupt, OSError and ReplayDiffers, as a restart would. The state is then unusable."""
+        """Return to the state before the entry that is being applied. Raises StorageCorrupt, OSError and ReplayDiffers,
+        as a restart would. The state is then unusable."""
         state, index = self._state, self._state.applied
         self._before()
         if (stored := self._stored()) is not None:
             self.forget_until(stored.meta.index)
-        if (snapshot := self._in_memory or stored) is None:
+        if (snapshot := stored or self._first_state) is None:
             raise BrokenInvariant(f"entry {index} has a command to undo, and the machine has made no snapshot")
-        first, term = snapshot.meta.index, snapshot.meta.term
+        first = snapshot.meta.index
         # To the other members and to probes, a rewind is a part of the long script that has caused it.
         on_progress = partial(state.meter.on_script_progress, f"undo of {undone.subject}".encode(), index, 0)
         with _unnoticed(state, on_progress), undoing.rewinding(partial(self._restore, snapshot, on_progress)):
             for logged in islice(self._entries_after(first), index - 1 - first):
                 state.replay(logged)
-                term = logged.entry.term
                 on_progress()
         if state.applied != index - 1:
             raise BrokenInvariant(f"a rewind to entry {index - 1} has ended at {state.applied}")
-        if any(at > first for at in state.undone):
-            self._keep_in_memory(term)
 
     def _restore(self, snapshot: Snapshot, on_progress: Callable[[], None]) -> None:
         def slices() -> Slices:

@@ -1,7 +1,5 @@
 """Announces changes of leadership and membership as events. Each turn compares the core with what was announced."""
 
-from __future__ import annotations
-
 from raftkv.raft.node import Node
 from raftkv.raft.state import Role
 from raftkv.replica.events import Event, MembersChanged, RoleChanged

@@ -1,8 +1,6 @@
 """The settings that a Raft group needs. `group_settings` takes them from the member's settings. Tests and the simulator
 make these objects directly."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec
@@ -34,7 +32,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True):
 
 
 class MoveLimits(msgspec.Struct, frozen=True):
-    """For `sharding/moves/mover.py`. Users cannot change these.
+    """The limits of a slot move (`sharding/moves/mover.py`). Users cannot change these.
 
     chunk_pieces, chunk_bytes: what one entry takes to the target: up to 20 ms of work at each end.
     portion_keys: `Give` and `Take` need 1 to 4 microseconds for each key of a portion.
@@ -66,7 +64,7 @@ class GroupSettings(msgspec.Struct, frozen=True):
     frame_bytes_max: int = DEFAULTS.peer.frame_bytes_max
     group: int = DEFAULTS.cluster.group
     accept_replay: int = DEFAULTS.machine.accept_replay
-    tries_all_writes: bool = DEFAULTS.machine.warn_nondeterminism
+    watches_all_writes: bool = DEFAULTS.machine.warn_nondeterminism
     outbox_max: int = DEFAULTS.effects.outbox_max
     outbox_bytes_max: int = DEFAULTS.effects.outbox_bytes_max
 
@@ -110,7 +108,7 @@ def group_settings(settings: Settings) -> GroupSettings:
         ),
         group=settings.cluster.group,
         accept_replay=settings.machine.accept_replay,
-        tries_all_writes=settings.machine.warn_nondeterminism,
+        watches_all_writes=settings.machine.warn_nondeterminism,
         forwards=client.routing == "forward",
         holds_upgrade=settings.cluster.upgrade == "manual",
         entry_bytes_max=raft.append_bytes_max,

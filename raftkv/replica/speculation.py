@@ -1,6 +1,8 @@
 """Speculative reads: the leader answers writes that turn out to change nothing, without a log entry.
 
-Just before it would propose them, the leader executes likely candidates as reads (`redis/speculation.py`). If one of
+An EVAL counts as a write even if its script only reads, and an entry for it would cost every member a disk write.
+
+Just before it proposes writes, the leader executes likely candidates as reads (`redis/speculation.py`). If one of
 them tries to write, the replies are dropped, and all enter the log in the same turn. Otherwise the replies wait for the
 next read round. This is linearizable for the same reason as reading ahead (`reads.py`): the state had all committed and
 announced entries, and a quorum has confirmed after the requests arrived that no newer leader existed.
@@ -10,8 +12,6 @@ quorum, its replies leave at once.
 
 The requests have passed all checks for writes by then: owner, locks and admission.
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import filterfalse
@@ -34,15 +34,17 @@ _ENCODED_GROWTH_MAX: Final = 32
 class SpeculativeReads:
     """The leader's filter that executes writes as reads, before they would enter the log."""
 
-    def __init__(self, group: ReplicaContext, guards: Guards, has_deadline_passed: Callable[[], bool]) -> None:
+    def __init__(
+        self, replica_context: ReplicaContext, guards: Guards, has_deadline_passed: Callable[[], bool]
+    ) -> None:
         self._has_deadline_passed = has_deadline_passed
-        self._group = group
+        self._replica_context = replica_context
         self._guards = guards
-        self._state = group.state
-        self._speculation = group.state.machine.inspection_part.speculation
+        self._state = replica_context.state
+        self._speculation = replica_context.state.machine.inspection_part.speculation
 
     def take(self, requests: list[Request]) -> list[Request]:
-        """Take over the writes that need no entry, and return the others. Hot."""
+        """Take over the writes that need no entry, and return the others."""
         mark = self._guards.begin_speculation()
         is_candidate = self._speculation.is_candidate
         candidates = [request for request in requests if is_candidate(request.commands)]
@@ -50,9 +52,9 @@ class SpeculativeReads:
             return requests
         confirmed = list(filter(self._confirms_leader, candidates))
         unconfirmed = list(filterfalse(self._confirms_leader, candidates))
-        self._group.executing = candidates = confirmed + unconfirmed
+        self._replica_context.executing = candidates = confirmed + unconfirmed
         replies = self._read(candidates)
-        self._group.executing = ()
+        self._replica_context.executing = ()
         if replies is None:
             self._guards.roll_back(mark)
             return requests
@@ -63,12 +65,13 @@ class SpeculativeReads:
     def _is_state_current(self) -> bool:
         state = self._state
         return (
-            state.applied == self._group.node.commit_bound
+            state.applied == self._replica_context.node.commit_bound
             and not self._has_deadline_passed()  # only an entry can expire a key
             and state.system_machine.version == state.machine.version  # reads follow the newest version
         )
 
     def _read(self, requests: list[Request]) -> list[Reply] | None:
+        """Execute the requests as reads, and return the replies. None: they need an entry after all."""
         state, meter = self._state, self._state.meter
         commands, databases = join(requests)
         context = state.read_context(databases)
@@ -83,21 +86,27 @@ class SpeculativeReads:
         return replies
 
     def _can_be_sent(self, requests: list[Request], replies: list[Reply]) -> bool:
-        """A follower can get a reply that fits into no message only by applying an entry."""
+        """Whether forwarded requests can get these replies in a message. A follower can get a larger reply only by
+        applying an entry."""
         is_forwarded = any(request.responder.remote for request in requests)
-        return not (is_forwarded and is_longer(replies, self._group.settings.message_bytes_max // _ENCODED_GROWTH_MAX))
+        return not (
+            is_forwarded and is_longer(replies, self._replica_context.settings.message_bytes_max // _ENCODED_GROWTH_MAX)
+        )
 
     def _confirms_leader(self, request: Request) -> bool:
-        sender, node = request.responder, self._group.node
+        sender, node = request.responder, self._replica_context.node
         return isinstance(sender, RemoteResponder) and confirms_leader(node, sender.member, sender.forward)
 
     def _answer(self, confirmed: list[Request], unconfirmed: list[Request], replies: list[Reply]) -> None:
-        pending = self._group.pending
+        """Answer the requests whose `Forward` has confirmed this leader. The others wait for a read round."""
+        pending = self._replica_context.pending
         if confirmed:
             pending.writes.on_answered(confirmed)
             answer(confirmed, replies)
         if unconfirmed:
-            held = _HeldReplies(self._group, unconfirmed, replies[sum(request.admitted for request in confirmed) :])
+            held = _HeldReplies(
+                self._replica_context, unconfirmed, replies[sum(request.admitted for request in confirmed) :]
+            )
             since_ms = min(request.since_ms for request in unconfirmed)
             pending.reads.add(Request(READ, [], IN_DATABASE_0, 0, held, INTERNAL, since_ms=since_ms, has_client=False))
 
@@ -105,11 +114,11 @@ class SpeculativeReads:
 class _HeldReplies(OwnResponder):
     """The replies of speculative reads, which are held until a read round of the same term has confirmed them."""
 
-    def __init__(self, group: ReplicaContext, requests: list[Request], replies: list[Reply]) -> None:
+    def __init__(self, replica_context: ReplicaContext, requests: list[Request], replies: list[Reply]) -> None:
         self.requests = requests
-        self._group = group
+        self._replica_context = replica_context
         self._replies = replies
-        self._term = group.node.term
+        self._term = replica_context.node.term
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         self._on_read_index()
@@ -118,8 +127,8 @@ class _HeldReplies(OwnResponder):
         self._on_read_index()
 
     def _on_read_index(self) -> None:
-        if self._group.node.term == self._term:
-            self._group.pending.writes.on_answered(self.requests)
+        if self._replica_context.node.term == self._term:
+            self._replica_context.pending.writes.on_answered(self.requests)
             answer(self.requests, self._replies)
         else:
             self._requeue()
@@ -132,5 +141,5 @@ class _HeldReplies(OwnResponder):
             request.responder.on_not_done(error)
 
     def _requeue(self) -> None:
-        self._group.requeue_allowed(self.requests)
-        self._group.ask_turn()
+        self._replica_context.requeue_allowed(self.requests)
+        self._replica_context.ask_turn()

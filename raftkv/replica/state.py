@@ -4,24 +4,25 @@ The state changes in only two ways, and both give the same state on every member
 or a snapshot replaces the whole state. The replies, effects and other consequences on this member are the business of
 `applier.py`. `log_time.py` explains the times of an entry.
 
-`recover_node` begins the consensus of a member that starts. Its newest snapshot is restored already. The snapshot may
+`recover_node` creates the Raft core of a starting member. Its newest snapshot is restored already. The snapshot may
 be ahead of the log, because the member may have stopped between receiving a snapshot and cutting its log. Then the log
 is useless. The new log begins after the snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from random import Random
 from typing import Final, NamedTuple
 
 import msgspec
 
 from raftkv.commands.replies import Reply
-from raftkv.errors import BrokenInvariant, StorageCorrupt
+from raftkv.errors import BrokenInvariant, StorageCorrupt, WrongMachine
+from raftkv.machine.batch import Batch
 from raftkv.machine.declared.losses import tolerating_losses
-from raftkv.machine.interface import DEFERRED, Batch, Context, ReadContext, StateMachine
+from raftkv.machine.declared.machine import declared_machine
+from raftkv.machine.interface import DEFERRED, Context, ReadContext, StateMachine
 from raftkv.machine.meter import Mark, Meter
 from raftkv.machine.return_values import call_for_change
 from raftkv.machine.undo import Undone, UndoNeeded
@@ -34,13 +35,15 @@ from raftkv.raft.settings import RaftSettings
 from raftkv.replica.changes.chain import ChangeChain, Digests
 from raftkv.replica.log_time import ROUNDING_MS, LogTime
 from raftkv.replica.moments import US_PER_MS, last_moment_of
+from raftkv.replica.outcomes.applying import OutcomeApplier
 from raftkv.replica.snapshots.slices import Slices, restore
-from raftkv.replica.system.formats import FORMAT_0_6, FORMAT_0_17
+from raftkv.replica.system.formats import FORMAT_0_6, FORMAT_0_17, FORMAT_0_18
 from raftkv.replica.system.machine import SystemMachine
+from raftkv.replica.system.machine_record import record_in
 from raftkv.storage.interface import LogStore, SnapshotInfo, SnapshotMeta, SnapshotStore
 
-Share = tuple[int, int]
-"""Where the commands of an entry begin and end whose clients wait for the replies on this member."""
+CommandRange = tuple[int, int]
+"""(start, stop): a range of an entry's commands that this member answers, and counts in its statistics."""
 
 Extent = tuple[int, int]
 """(last applied entry, bytes of all entries that this member has applied since its start)"""
@@ -57,10 +60,12 @@ def commands_of(entry: Entry, *, is_skipped: bool = False) -> Batch | None:
         return None
     try:
         batch = _decode_batch(entry.data)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
     if is_skipped:
-        return msgspec.structs.replace(batch, commands=[], databases={}, system=False, waiters=[], origins=[])
+        return msgspec.structs.replace(
+            batch, commands=[], databases={}, system=False, waiters=[], origins=[], outcome=None
+        )
     return batch
 
 
@@ -93,7 +98,7 @@ def date_of(entry: Entry) -> int:
 
 
 def moment_of_batch(batch: Batch) -> int:
-    """An entry without a moment counts as the last one of its date."""
+    """The batch's moment (`moments.py`). A batch without one gets the last moment of its date."""
     return batch.moment_us or last_moment_of(batch.date_ms or batch.time_ms)
 
 
@@ -136,6 +141,21 @@ class ReplicatedState:
         """Returns to the state from before the last applied entry (`rewind.py`). None: this machine cannot."""
 
         self._is_custom = is_custom(machine)
+        declared = declared_machine(machine)
+        self.outcomes = None if declared is None else OutcomeApplier(system_machine, declared)
+        self._has_system_write = declared is not None and declared.__raftkv_declaration__.has_system_write
+        self.owes_system_write = False
+        """Whether a leader's next outcome has to call `handle_system_write`. Not part of the state."""
+
+        self._before_format: list[Context] = []
+        """The calls of a `Machine`'s `handle_system_write` that wait for the cluster's first record. Its data format
+        tells whether every member makes them, or only the leader."""
+
+    @property
+    def snapshot_obstacle(self) -> str:
+        """Why no snapshot may be taken now: it would lack something that later entries need. Empty if one may."""
+        is_waiting = self._before_format or (self.outcomes is not None and self.outcomes.parts)
+        return "the last entries take effect only with a later one" if is_waiting else ""
 
     def use_meter(self, meter: Meter) -> None:
         self.meter = self.system_machine.meter = meter
@@ -147,7 +167,7 @@ class ReplicatedState:
 
     @property
     def extent(self) -> Extent:
-        """How much was applied, for those who decide when to take a snapshot."""
+        """How much has been applied. It decides when a snapshot is due."""
         return self.applied, self.applied_bytes
 
     @property
@@ -156,16 +176,52 @@ class ReplicatedState:
         return not self.time.applied_ms  # every entry with commands has a time
 
     def apply(
-        self, entry: Entry, batch: Batch, shares: Sequence[Share], *, keeps_replies: bool = False
+        self, entry: Entry, batch: Batch, ranges: Sequence[CommandRange], *, keeps_replies: bool = False
     ) -> tuple[list[Reply], Context]:
-        """Execute the commands of `entry`, which are in `batch`. `shares`: the commands whose replies clients of this
-        member wait for. `keeps_replies`: the replies are needed even without such clients.
+        """Execute the commands of `entry`, which are in `batch`. `ranges`: the commands that this member answers, and
+        counts in its statistics. `keeps_replies`: the replies are needed even without such commands.
 
         Returns the replies, and the context with the effects and with the clients that were served. Raises
         MachineTooOld, ReplayDiffers, and the exceptions of the machine."""
+        if self._before_format:
+            self._settle_system_writes(batch)
         self.applied = entry.index
         self.applied_bytes += len(entry.data)
         self.time.on_applied(entry.term, batch.time_ms, batch.date_ms or batch.time_ms, batch.date_lag_ms)
+        context = self._context_of(entry, batch, wants_replies=keeps_replies or bool(ranges))
+        self.time.applied_moment_us = batch.moment_us
+
+        # Provisional watches take effect first. Otherwise EXEC would miss this entry's writes (`guards.py`).
+        if batch.guard is not None and self.machine.__raftkv_watches__ is not None:
+            self.machine.__raftkv_watches__.apply(batch.guard, batch.time_ms)
+
+        execute = self._executor_of(entry, batch)
+        hook = self.system_machine.hook
+        is_watched = hook.watches_entries
+        if is_watched:
+            hook.before_entry()
+        undone = None
+        try:
+            replies = self._execute_counted(execute, context, batch.commands, ranges)
+        except UndoNeeded as needed:
+            undone = needed.undone
+
+        # A command, such as a script, has exceeded a limit after writing. Restore the previous state, and apply the
+        # entry again, this time refusing that command. This is outside the except block, whose traceback would keep the
+        # script's memory.
+        if undone is not None:
+            self._undo(entry, undone)
+            return self.apply(entry, batch, ranges, keeps_replies=keeps_replies)
+
+        if batch.outcome is None:
+            self._record_consequences(context, is_watched=is_watched)
+        if context.removed:
+            self.time.on_keys_removed()
+        return replies, context
+
+    def _context_of(self, entry: Entry, batch: Batch, *, wants_replies: bool) -> Context:
+        """Return the context of an entry's commands. Time and randomness come from the entry, so that every member and
+        every replay gets the same result."""
         lag_ms = self.context_lag_ms(batch.date_lag_ms)
         context = Context(
             index=entry.index,
@@ -175,7 +231,7 @@ class ReplicatedState:
             members=self.voters,
             databases=batch.databases,
             version=self.system_machine.version,
-            wants_replies=keeps_replies or bool(shares),
+            wants_replies=wants_replies,
             date_ms=(batch.date_ms or batch.time_ms) + lag_ms,
             date_lag_ms=lag_ms,
             waiters=batch.waiters,
@@ -184,47 +240,48 @@ class ReplicatedState:
         )
         if self.system_machine.lineage.subclass or self.system_machine.version_offset:
             self._use_subclass_versions(entry, batch, context)
-        self.time.applied_moment_us = batch.moment_us
-        if batch.guard is not None and self.machine.__raftkv_watches__ is not None:
-            self.machine.__raftkv_watches__.apply(batch.guard, batch.time_ms)
-        execute = self.system_machine.handle_write if batch.system else self.system_machine.write_to_machine
-        hook = self.system_machine.hook
-        is_watched = hook.watches_entries
-        if is_watched:
-            hook.before_entry()
         if self.rewind is None:
             context.can_undo = False
         elif self.undone:
             context.undone = self.undone.get(entry.index)
-        commands, undone = batch.commands, None
-        try:
-            if not shares:
-                replies = execute(context, commands)
-            elif len(shares) == 1 and shares[0] == (0, len(commands)):  # all clients wait at this member
-                mark = self.meter.begin()
-                replies = execute(context, commands)
-                if replies and replies[-1] is DEFERRED:
-                    self._count_own(mark, commands, replies, shares)
-                else:
-                    self.meter.end(mark, commands, replies)
-            else:
-                replies = self._execute_mixed(execute, context, commands, shares)
-        except UndoNeeded as needed:
-            undone = needed.undone
-        if undone is not None:  # only here, because the traceback holds the script's data
-            self._undo(entry, undone)
-            return self.apply(entry, batch, shares, keeps_replies=keeps_replies)
+        return context
+
+    def _executor_of(self, entry: Entry, batch: Batch) -> _Execute:
+        """Return the function that executes the commands of a batch, or applies their logged outcome."""
+        if batch.outcome is None:
+            return self.system_machine.handle_write if batch.system else self.system_machine.write_to_machine
+        if self.outcomes is None:
+            raise WrongMachine(f"a raftkv.Machine, and {self.machine.name!r} is none", "use that class")
+        return partial(self.outcomes.apply, entry, batch)
+
+    def _execute_counted(
+        self, execute: _Execute, context: Context, commands: list[list[bytes]], ranges: Sequence[CommandRange]
+    ) -> list[Reply]:
+        """Execute the commands. Only those in `ranges` count in this member's statistics."""
+        if not ranges:
+            return execute(context, commands)
+        if len(ranges) > 1 or ranges[0] != (0, len(commands)):  # some clients wait at other members
+            return self._execute_mixed(execute, context, commands, ranges)
+        mark = self.meter.begin()
+        replies = execute(context, commands)
+        if replies and replies[-1] is DEFERRED:
+            self._count_own(mark, commands, replies, ranges)
+        else:
+            self.meter.end(mark, commands, replies)
+        return replies
+
+    def _record_consequences(self, context: Context, *, is_watched: bool) -> None:
+        """Record the change digests and the effects of commands that this member has executed. `is_watched`: the hook
+        was told of the entry's beginning."""
         if context.digests or self._is_custom or self.changes.expected is not None:
             self._check_changes(context)
         if is_watched:
-            hook.after_entry(entry.index)
-        if context.removed:
-            self.time.on_keys_removed()
+            self.system_machine.hook.after_entry(context.index)
         if context.effects:
             self.system_machine.outbox.put_durable(context, self.system_machine.format)
-        return replies, context
 
     def _undo(self, entry: Entry, undone: Undone) -> None:
+        """Rewind to the state before `entry`, and note the command that must be refused when it is applied again."""
         if entry.index in self.undone:
             raise BrokenInvariant(f"entry {entry.index} needs a second undo, for {undone.subject}")
         assert self.rewind is not None
@@ -240,7 +297,7 @@ class ReplicatedState:
         return self.apply(logged.entry, logged.batch, ())[1]
 
     def _use_subclass_versions(self, entry: Entry, batch: Batch, context: Context) -> None:
-        """A subclass of the Redis machine has a version of its own, beside that of its base class."""
+        """Give `context` both versions of a subclass of the Redis machine: its own, and that of its base class."""
         system = self.system_machine
         if system.lineage.subclass:
             system.follow_writer(batch, entry.data)
@@ -248,26 +305,26 @@ class ReplicatedState:
             context.base_version, context.version = system.version, system.own_version
 
     def _execute_mixed(
-        self, execute: _Execute, context: Context, commands: list[list[bytes]], shares: Sequence[Share]
+        self, execute: _Execute, context: Context, commands: list[list[bytes]], ranges: Sequence[CommandRange]
     ) -> list[Reply]:
         """Execute commands of several members' clients. Each member's statistics have only its own clients."""
         mark = self.meter.begin()
         others = commands.copy()
-        for start, stop in sorted(shares, reverse=True):
+        for start, stop in sorted(ranges, reverse=True):
             del others[start:stop]
         self.meter.others = set(map(id, others))
         try:
             replies = execute(context, commands)
         finally:
             self.meter.others = ()
-        self._count_own(mark, commands, replies, shares)
+        self._count_own(mark, commands, replies, ranges)
         return replies
 
     def _count_own(
-        self, mark: Mark, commands: list[list[bytes]], replies: list[Reply], shares: Sequence[Share]
+        self, mark: Mark, commands: list[list[bytes]], replies: list[Reply], ranges: Sequence[CommandRange]
     ) -> None:
-        """Like `Meter.end`, for the commands in `shares`. A deferred command counts when it is executed."""
-        own = [at for start, stop in shares for at in range(start, stop) if replies[at] is not DEFERRED]
+        """Like `Meter.end`, for the commands in `ranges`. A deferred command counts when it is executed."""
+        own = [at for start, stop in ranges for at in range(start, stop) if replies[at] is not DEFERRED]
         self.meter.end(mark, [commands[at] for at in own], [replies[at] for at in own], among=len(commands))
 
     def apply_without_commands(self, entry: Entry, *, tells_machine: bool = True) -> Context:
@@ -292,18 +349,41 @@ class ReplicatedState:
             date_lag_ms=self.date_lag_ms,
         )
         context.base_version = self.system_machine.version
-        if tells_machine:
-            with tolerating_losses(self.system_machine.format < FORMAT_0_17):
-                call_for_change(self.machine, "handle_system_write", "config", list(self.voters), context)
+        if self.outcomes is not None:
+            self.outcomes.on_term(entry.term)
+        if tells_machine and self._has_system_write and self.is_new:
+            self._before_format.append(context)
+        elif tells_machine and self.system_machine.has_outcomes:
+            self.owes_system_write = self._has_system_write
+        elif tells_machine:
+            self._tell_members(context)
         self._check_changes(context)
+        self._put_effects_of_members(context)
+        return context
+
+    def _tell_members(self, context: Context) -> None:
+        with tolerating_losses(self.system_machine.format < FORMAT_0_17):
+            call_for_change(self.machine, "handle_system_write", "config", list(context.members), context)
+
+    def _put_effects_of_members(self, context: Context) -> None:
         # Up to 0.5.0, these effects did not enter the outbox, and old entries must replay so. But an `@effect` method
         # stopped the member, so it needs no gate, and works in a cluster's first entry, which precedes the format.
         if context.has_declared_effects or self.system_machine.format >= FORMAT_0_6:
             self.system_machine.outbox.put_durable(context, self.system_machine.format)
-        return context
+
+    def _settle_system_writes(self, first: Batch) -> None:
+        """Make the calls in `_before_format`, or leave them to the leader if the data format has outcomes. `first`: the
+        cluster's first entry with commands, which records the format."""
+        waiting, self._before_format = self._before_format, []
+        records = filter(None, map(record_in, first.commands if first.system else ()))
+        self.owes_system_write = any(each.format >= FORMAT_0_18 for each in records)
+        for context in () if self.owes_system_write else waiting:
+            self._tell_members(context)
+            self._put_effects_of_members(context)
 
     def _check_changes(self, context: Context) -> None:
-        """A custom machine runs in every entry, and after an edit it may change something in any of them."""
+        """Check the entry's change digests, and add them to the chain (`changes/`). A custom machine runs in every
+        entry, and after an edit it may change something in any of them."""
         changes = self.changes
         if context.digests or changes.expected is not None or (self._is_custom and changes.value):
             changes.on_executed(context, is_finalized=self.records_changes)
@@ -318,6 +398,9 @@ class ReplicatedState:
         restore(meta.index, slices, self.system_machine, self.machine)
         self.system_machine.hook.on_machine_restored()
         self.applied = meta.index
+        self._before_format.clear()
+        if self.outcomes is not None:
+            self.outcomes.parts.clear()
         self.changes.on_restored(meta.index, meta.chain)
         self.membership = decode_membership(meta.membership)
         self.voters = self._founders if self.membership == self._first_membership else self.membership.voters
@@ -373,8 +456,8 @@ def recover_node(
     random: Random,
     now_ms: int,
 ) -> Node:
-    """Begin the consensus of a member that starts. `newest`: the snapshot that `state` was restored from. Raises
-    StorageCorrupt if the log does not continue it."""
+    """Create the Raft core of a starting member from its stored log. `newest`: the snapshot that `state` was restored
+    from. Raises StorageCorrupt if the log does not continue that snapshot."""
     recovered = store.recovered
     if state.applied < recovered.snapshot_position[0]:
         raise StorageCorrupt(

@@ -4,8 +4,6 @@ Commands such as INFO, ROLE, CLUSTER NODES and RAFT.STATUS are answered from a `
 group can change without a change to any command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec
@@ -37,6 +35,8 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     role: "follower", "pre-candidate", "candidate" or "leader".
     leader_id: None while this member knows no leader.
     quorum: how many voters have to agree.
+    uncounted: those of this member and its linked peers that have another directory than the listed one
+        (`raft/directories.py`).
     first: the first entry that is still in the log; 0 for an empty log.
     synced: the last entry that is on this member's disk.
     peers: the other members by id.
@@ -52,7 +52,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     proposals_waiting: entries that this member has proposed and not applied yet.
     forwards_waiting: messages with commands that this member has sent to the leader, and that are not answered yet.
     uncounted_bytes: memory that does not count when keys are deleted because memory is full.
-    read_rounds: how many this member has begun since it last became the leader.
+    read_rounds: how many read rounds this member has begun since it last became the leader.
     follower_reads: how many linearizable reads this member has answered without being the leader.
     has_caught_up: whether this member has applied all entries that the leader had when they met, needs no snapshot, and
         may use its vote if it has one.
@@ -71,6 +71,7 @@ class GroupStatus(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     leader_id: int | None
     membership: Membership
     quorum: int
+    uncounted: tuple[int, ...] = ()
     transferring_to: int | None
     first: int
     last: int
@@ -126,7 +127,7 @@ class GroupSummary(msgspec.Struct, frozen=True):
 
     addresses: member -> peer address. leader_id: None while this member knows no leader.
     databases: those that are whole in this group.
-    slots: (spread database, prefix) -> the slots that this group has, if any.
+    slots: (sharded database, prefix) -> the slots that this group has, if any.
     """
 
     number: int

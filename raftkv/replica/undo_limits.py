@@ -1,85 +1,92 @@
-"""Keeps clients from stopping a shard with commands that are undone. Each one takes as long as a restart (`rewind.py`),
-and many clients retry after an error.
+"""Keeps a faulty script from stopping its shard. Each undo takes as long as a restart (`rewind.py`), and an application
+sends the same script again, for other keys and on many connections.
 
-So an undo is followed by a *pause* of PAUSE_FACTOR times its duration, with the command's own. Meanwhile, these are
-refused before the log:
+So each undo begins a *cooldown* of COOLDOWN_FACTOR times its duration, including that of the command. Meanwhile the
+leader refuses these commands before they enter the log:
 
-- The same script or transaction with the same keys. Each member has seen the undo, so a new leader refuses it, too.
-- All scripts and transactions of a connection that has UNDOS_MAX pauses running. Only its own member knows it.
+- The same script with the same keys.
+- The same script with any keys, if it has UNDOS_MAX cooldowns.
+- All scripts that have never finished, if UNDOS_MAX of them have a cooldown. A client that writes its values into the
+  text sends another script in each call.
+
+Transactions with the same command names count as one script. Each member has seen the undo, so a new leader refuses the
+same commands.
 """
 
-from __future__ import annotations
-
-from collections.abc import Callable, Hashable, Iterator
-from itertools import chain, repeat
+from collections.abc import Callable, Hashable, Mapping
 from typing import Final, cast
 
 from raftkv.commands.command import WRITE
-from raftkv.commands.failures import TOO_MANY_UNDOS, UNDONE_LATELY
+from raftkv.commands.failures import TOO_MANY_NEW_UNDOS, TOO_MANY_UNDOS, UNDONE_LATELY, Failure
 from raftkv.commands.replies import Error
-from raftkv.machine.undo import WRITES_UNDONE, Undoing
-from raftkv.replica.request import Request, Requester, SharedResponder, names_of
+from raftkv.machine.undo import UndoableCall, Undoing
+from raftkv.replica.request import Request, names_of
 from raftkv.replica.state import ReplicatedState
 
-PAUSE_FACTOR: Final = 40
+COOLDOWN_FACTOR: Final = 40
 """This is high because each undo is followed by a snapshot, which can take several times as long as the undo."""
 
 UNDOS_MAX: Final = 3
-"""A connection may be the only one of an application, so a single bad job must not stop its others."""
+"""A library sends one script for all its users, so a single bad job must not stop the others."""
 
-_UNDONE: Final = f"{WRITES_UNDONE}\r\n".encode()
+_Cooldowns = dict[Hashable, int]
+"""What has been undone -> the end of its cooldown."""
 
 
 class UndoLimits:
     def __init__(self, state: ReplicatedState) -> None:
         self.is_active = False
-        """Whether a pause may be running. Hot."""
+        """Whether a cooldown may be running. The leader asks before each entry."""
 
         self._state = state
         self._undoing = cast(Undoing, state.machine.inspection_part)
-        self._calls: dict[tuple[int, Hashable], int] = {}
-        """(database, `Undoing.call_of`) -> the end of its pause."""
+        self._calls: dict[Hashable, _Cooldowns] = {}
+        """`UndoableCall.script` -> its cooldowns, by database and keys."""
 
-        self._connections: dict[Requester, list[int]] = {}
-        """The ends of each one's pauses."""
+        self._new_scripts: _Cooldowns = {}
+        """The cooldowns of the scripts that have never finished, by `UndoableCall.script`."""
 
         self._settings: object = None
 
-    def last_attempt_in(self, commands: list[list[bytes]]) -> int | None:
-        """Return the position of the last command of a kind that can be undone."""
-        positions = reversed(range(len(commands)))
-        return next((at for at in positions if commands[at] and self._undoing.call_of(commands[at]) is not None), None)
+    def begin_cooldown(self, executed: list[list[bytes]], databases: Mapping[int, int], taken_ms: int) -> None:
+        """Begin the cooldown of the undone command, which is the last one in `executed` that can be undone."""
+        for position in reversed(range(len(executed))):
+            if executed[position] and (call := self._undoing.call_of(executed[position])) is not None:
+                self._begin_cooldown(call, databases.get(position, 0), taken_ms)
+                return
 
-    def pause_call(self, command: list[bytes], database: int, taken_ms: int) -> None:
-        self._calls[database, self._undoing.call_of(command)] = self._begin_pause(taken_ms)
-
-    def pause_sender(self, request: Request, position: int, taken_ms: int) -> None:
-        if (sender := [*_senders_of(request)][position]) is not None:
-            self._connections.setdefault(sender, []).append(self._begin_pause(taken_ms))
-
-    def on_encoded(self, request: Request, replies: list[bytes], sent_ms: int) -> None:
-        """Another member has sent these replies, perhaps from another shard."""
-        taken_ms = self._state.time.read_clock() - sent_ms
-        for position, reply in enumerate(replies):
-            if reply.endswith(_UNDONE) and reply.startswith(b"-") and isinstance(self._undoing, Undoing):
-                self.pause_sender(request, position, taken_ms)
-
-    def _begin_pause(self, taken_ms: int) -> int:
+    def _begin_cooldown(self, call: UndoableCall, database: int, taken_ms: int) -> None:
         self.is_active, self._settings = True, self._state.machine.settings()
-        return self._state.time.read_clock() + PAUSE_FACTOR * taken_ms
+        cooldowns = self._calls.setdefault(call.script, {})
+        # Cooldowns that count together follow one another. So a script gets UNDOS_MAX undos at once, but in the long
+        # run only one for each cooldown, even if a pool had many calls in flight.
+        earlier = [*cooldowns.values(), *(self._new_scripts.values() if call.is_new else ())]
+        begin_ms = max([self._state.time.read_clock(), *earlier])
+        cooldowns[database, call.keys] = end_ms = begin_ms + COOLDOWN_FACTOR * taken_ms
+        if call.is_new:
+            self._new_scripts[call.script] = end_ms
+
+    def _ends_of_refusals(self, call: UndoableCall, database: int) -> dict[Failure, int]:
+        """Return until when each rule refuses a call, by the rule's error."""
+        cooldowns = self._calls.get(call.script, {})
+        return {
+            UNDONE_LATELY: cooldowns.get((database, call.keys), 0),
+            TOO_MANY_UNDOS: _end_of_excess(cooldowns),
+            TOO_MANY_NEW_UNDOS: _end_of_excess(self._new_scripts) if call.is_new else 0,
+        }
 
     @property
     def _has_new_settings(self) -> bool:
-        """A new `script-steps-max` is the remedy, so it ends all pauses."""
+        """Whether the machine's settings have changed since the last undo. A new `script-steps-max` is the remedy, so a
+        change ends all cooldowns."""
         return self._state.machine.settings() != self._settings
 
-    def end_pauses(self, now_ms: int) -> None:
+    def end_cooldowns(self, now_ms: int) -> None:
         if self._has_new_settings:
-            self._calls, self._connections = {}, {}
-        self._calls = {call: end_ms for call, end_ms in self._calls.items() if end_ms > now_ms}
-        running = ((sender, [each for each in ends if each > now_ms]) for sender, ends in self._connections.items())
-        self._connections = {sender: ends for sender, ends in running if ends}
-        self.is_active = bool(self._calls or self._connections)
+            self._calls, self._new_scripts = {}, {}
+        self._calls = {script: left for script, each in self._calls.items() if (left := _running(each, now_ms))}
+        self._new_scripts = _running(self._new_scripts, now_ms)
+        self.is_active = bool(self._calls)
 
     def refusals(self, request: Request, may_be_repeat: Callable[[list[bytes]], bool]) -> dict[int, Error]:
         """Return the errors of a request's commands, by position. `may_be_repeat`: whether a RAFT.ONCE may have been
@@ -87,20 +94,20 @@ class UndoLimits:
         if request.kind is not WRITE or not self._undoing.may_undo(names_of(request.commands)):
             return {}
         now_ms, refusals = self._state.time.read_clock(), dict[int, Error]()
-        for position, (command, sender) in enumerate(zip(request.commands, _senders_of(request), strict=True)):
+        for position, command in enumerate(request.commands):
             if position in (request.refusals or ()) or (call := self._undoing.call_of(command)) is None:
                 continue
-            error, end_ms = UNDONE_LATELY, self._calls.get((request.databases.get(position, 0), call), 0)
-            if sender is not None and len(ends := self._connections.get(sender, ())) >= UNDOS_MAX:
-                error, end_ms = TOO_MANY_UNDOS, max(end_ms, sorted(ends)[-UNDOS_MAX])
-            if end_ms > now_ms and not may_be_repeat(command):
-                refusals[position] = error.format(wait_ms=end_ms - now_ms)
+            ends_ms = self._ends_of_refusals(call, request.databases.get(position, 0))
+            error = max(ends_ms, key=ends_ms.__getitem__)
+            if ends_ms[error] > now_ms and not may_be_repeat(command):
+                refusals[position] = error.format(wait_ms=ends_ms[error] - now_ms)
         return {} if refusals and self._has_new_settings else refusals
 
 
-def _senders_of(request: Request) -> Iterator[Requester | None]:
-    """Return the connection of each command, if it is one of this member."""
-    if request.clients <= 1 or not request.senders:
-        return repeat(next(iter(request.senders), None), len(request.commands))
-    counts = (count for _, count in cast(SharedResponder, request.responder).each())
-    return chain.from_iterable(map(repeat, request.senders, counts))
+def _end_of_excess(cooldowns: _Cooldowns) -> int:
+    """Return the time from which fewer than UNDOS_MAX of these cooldowns are running."""
+    return sorted(cooldowns.values())[-UNDOS_MAX] if len(cooldowns) >= UNDOS_MAX else 0
+
+
+def _running(cooldowns: _Cooldowns, now_ms: int) -> _Cooldowns:
+    return {undone: end_ms for undone, end_ms in cooldowns.items() if end_ms > now_ms}

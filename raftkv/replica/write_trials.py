@@ -1,11 +1,10 @@
-"""The leader tries writes of a `Machine` before they enter the log (`machine/determinism/trial.py`).
+"""Only for data format 12, in which every member executes the writes of a `Machine`: the leader tries them before they
+enter the log (`machine/determinism/trial.py`).
 
 A method with a finding is tried at each call, after the commands that precede it in the log, because the state may
 decide whether it reaches its mistake. Any other method is sampled on the applied state: all calls at a low rate, and
 few under load.
 """
-
-from __future__ import annotations
 
 import logging
 from collections import defaultdict
@@ -14,52 +13,58 @@ from functools import partial
 from typing import Final
 
 from raftkv.commands.replies import Error
+from raftkv.errors import WrongMachine
+from raftkv.machine.batch import Batch
 from raftkv.machine.declared.machine import Machine
 from raftkv.machine.determinism.mistakes import Mistake
-from raftkv.machine.determinism.trial import Trials, WriteMethod
-from raftkv.machine.interface import Batch, Context
+from raftkv.machine.determinism.trial import FINALIZE, Trials, WriteMethod, refusals_before_outcomes
+from raftkv.machine.determinism.watched_writes import Sampling
+from raftkv.machine.interface import Context
 from raftkv.machine.transactions import commands_inside
-from raftkv.replica.part import ReplicaContext
+from raftkv.replica.part import Part, ReplicaContext, Tick
 from raftkv.replica.request import Request
+from raftkv.replica.system.formats import FORMAT_0_18
 
 _log: Final = logging.getLogger("raftkv.machine")
-
-TIME_FACTOR: Final = 100
-"""The samples of all methods together take one part in so many of the time."""
-
-CREDIT_MS: Final = 2000
-"""A method may save up its part of this much time, for a burst of calls."""
-
-SAMPLE_MS_MIN: Final = 0.1
-QUICK_MS: Final = 5
-"""After a longer sample, a method skips one call for each millisecond. So a slow write is rarely executed twice, even
-if it is rarely called."""
 
 SLOW_NS: Final = 25_000_000
 """A sample executes a slower write only once."""
 
 
-class Sampling:
-    """When one method is tried next."""
+class TrialsAtLoad(Part):
+    """Stops a member whose code cannot be tried, and is not deterministic, while its data has format 12.
 
-    def __init__(self) -> None:
-        self._due_ms = float("-inf")
-        self._calls_to_skip = 0
+    formats: those of the machine records that the member has stored. They are read only if the code has a finding.
+    """
 
-    def takes_call(self, now_ms: int) -> bool:
-        self._calls_to_skip -= 1
-        return self._calls_to_skip < 0 and now_ms >= self._due_ms
+    def __init__(
+        self, replica_context: ReplicaContext, machine: Machine, formats: Iterable[int], is_current: Callable[[], bool]
+    ) -> None:
+        super().__init__(replica_context)
+        self._refusals = refusals_before_outcomes(machine)
+        self._is_current = is_current
+        if self._refusals:
+            self._require_outcomes(max(formats, default=FORMAT_0_18 if replica_context.state.is_new else 0))
 
-    def on_sampled(self, now_ms: int, duration_ms: float, methods: int) -> None:
-        pause_ms = max(duration_ms, SAMPLE_MS_MIN) * TIME_FACTOR * methods
-        self._due_ms = max(self._due_ms, now_ms - CREDIT_MS) + pause_ms
-        self._calls_to_skip = int(duration_ms) if duration_ms > QUICK_MS else 0
+    def on_tick(self, tick: Tick) -> None:
+        """A member without data learns the format from its leader."""
+        if self._refusals and not self.replica_context.state.is_new and self._is_current():
+            self._require_outcomes(self.replica_context.state.system_machine.format)
+
+    def _require_outcomes(self, data_format: int) -> None:
+        if data_format < FORMAT_0_18:
+            raise WrongMachine(
+                f"data format {data_format}, in which every member executes this code",
+                f"{'. '.join(self._refusals)}. {FINALIZE}",
+            )
 
 
 class WriteTrials:
-    def __init__(self, group: ReplicaContext, machine: Machine, in_flight: Callable[[], Iterable[Batch]]) -> None:
-        self._group = group
-        self._system_machine = group.state.system_machine
+    def __init__(
+        self, replica_context: ReplicaContext, machine: Machine, in_flight: Callable[[], Iterable[Batch]]
+    ) -> None:
+        self._replica_context = replica_context
+        self._system_machine = replica_context.state.system_machine
         self._in_flight = in_flight
         self._trials = Trials(machine)
         self._samplings: defaultdict[WriteMethod, Sampling] = defaultdict(Sampling)
@@ -67,7 +72,9 @@ class WriteTrials:
         self._count = 0
 
     def admit(self, requests: list[Request]) -> list[Request]:
-        """Like `Admission.admit`, for the commands that it has let through. Hot."""
+        """Like `Admission.admit`, for the commands that it has let through."""
+        if self._system_machine.has_outcomes:
+            return requests
         commands = [
             (request, position, command)
             for request in requests
@@ -81,11 +88,12 @@ class WriteTrials:
         for at, refusal in refusals.items():
             request, position, _ = commands[at]
             of_request[id(request)][position] = refusal
-        return [each for each in requests if self._group.admission.refuse(each, of_request[id(each)])]
+        return [each for each in requests if self._replica_context.admission.refuse(each, of_request[id(each)])]
 
     def refusal(self, command: list[bytes]) -> Error | None:
-        """For a command that does not come as a request."""
-        return self._refusals([command]).get(0) if self._group.may_propose else None
+        """Like `admit`, for one command that does not come as a request. Return its error, or None."""
+        is_needed = self._replica_context.may_propose and not self._system_machine.has_outcomes
+        return self._refusals([command]).get(0) if is_needed else None
 
     def _refusals(self, commands: list[list[bytes]]) -> dict[int, Error]:
         """Return the refusals by position."""
@@ -118,7 +126,8 @@ class WriteTrials:
         return [(write, argv) for argv in inside if (write := self._trials.write_of(argv))]
 
     def _is_repeat(self, command: list[bytes], ahead: list[list[bytes]]) -> bool:
-        """A session does not execute a command again, and a refusal would deny its first execution."""
+        """Whether this command repeats one of its session. It is not executed again, and a refusal would deny its first
+        execution."""
         is_in_session = self._system_machine.inner(command) is not None
         return is_in_session and (command in ahead or not self._system_machine.is_new(command))
 
@@ -140,10 +149,10 @@ class WriteTrials:
         return None
 
     def _sample(self, command: list[bytes], writes: list[tuple[WriteMethod, list[bytes]]]) -> Error | None:
-        now_ms, meter = self._group.node.now_ms, self._group.state.meter
+        now_ms, meter = self._replica_context.node.now_ms, self._replica_context.state.meter
         for write, argv in writes:
             sampling = self._samplings[write]
-            if sampling.takes_call(now_ms) or self._group.settings.tries_all_writes:
+            if sampling.takes_call(now_ms) or self._replica_context.settings.watches_all_writes:
                 began_ns = meter.begin_long()
                 refusal = self._try(command, write, argv, is_slow=partial(self._is_slow, began_ns))
                 sampling.on_sampled(now_ms, meter.taken_ns(began_ns) / 1e6, len(self._samplings))
@@ -152,7 +161,7 @@ class WriteTrials:
         return None
 
     def _is_slow(self, began_ns: int) -> bool:
-        return self._group.state.meter.taken_ns(began_ns) > SLOW_NS
+        return self._replica_context.state.meter.taken_ns(began_ns) > SLOW_NS
 
     def _try(
         self, command: list[bytes], write: WriteMethod, argv: list[bytes], is_slow: Callable[[], bool]
@@ -168,7 +177,7 @@ class WriteTrials:
         return refusal
 
     def _new_context(self, command: list[bytes]) -> Context:
-        state, node = self._group.state, self._group.node
+        state, node = self._replica_context.state, self._replica_context.node
         return Context(
             index=node.log.last_index + 1,
             term=node.term,

@@ -4,7 +4,6 @@ Begin with `driver.py`, which gives the replica the time, and executes what its 
 parts of a running member share.
 
     clock.py               the clock, and all random numbers
-    threads.py             blocking calls whose exceptions a member survives
     shared_settings.py     which settings and users are in force
     given_settings.py      how a member's own settings change those of the cluster
     memory.py              how much memory the process uses. `memory_limit.py` computes its limit

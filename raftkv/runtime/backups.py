@@ -10,26 +10,25 @@ and the leader chooses another one. No exception leaves the writer, because it w
 Each group of a cluster has its own writer and its own archive.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import trio
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.errors import ConfigError, InvalidRequest, NotDone, RaftkvError
 from raftkv.health.agreement import ENCRYPT_TO
+from raftkv.net.threads import in_thread
 from raftkv.raft.messages import Entry
 from raftkv.replica.state import date_of
 from raftkv.replica.system.state import history_in
 from raftkv.runtime import clock
 from raftkv.runtime.disk.disk_watch import DiskWatch
 from raftkv.runtime.member import Member
-from raftkv.runtime.threads import in_thread
-from raftkv.settings import FIRST_GROUP, NO_ENCRYPTION, BackupSettings, milliseconds
+from raftkv.settings import NO_ENCRYPTION, BackupSettings, milliseconds
 from raftkv.storage.archive import (
     Archive,
     ArchivedFile,
@@ -47,8 +46,6 @@ from raftkv.storage.snapshot_format import SnapshotFile
 from raftkv.storage.stores import Store, is_url, store_of, without_end_slash
 from raftkv.wire.peer import PROBLEM_LENGTH_MAX, BackupOffer
 from raftkv.wire.visible import visible
-
-T = TypeVar("T")
 
 LOOK_S: Final = 0.5
 WAIT_S: Final = 0.02
@@ -80,7 +77,7 @@ REPORTS_S: Final = 2.0
 
 
 class PeerReports(Protocol):
-    """See `frontend/member_reports.py`."""
+    """What the backup writer needs of the other members' reports (`frontend/member_reports.py`)."""
 
     @property
     def are_complete(self) -> bool: ...
@@ -99,7 +96,7 @@ def store_and_keys(settings: BackupSettings) -> tuple[Store, list[Key]]:
 
 
 class BackupWriter:
-    """skipped: index -> term of the entries that members skip."""
+    """Writes backups and log entries into the archive. skipped: index -> term of the entries that members skip."""
 
     def __init__(self, member: Member, disk_watch: DiskWatch, skipped: Mapping[int, int], reports: PeerReports) -> None:
         self._reports = reports
@@ -333,7 +330,7 @@ class BackupWriter:
         )
 
     async def _take_snapshot(self) -> SnapshotInfo:
-        """Raises NotDone."""
+        """Return a snapshot for the next backup, and pin it. Raises NotDone."""
         snapshots = self._member.replica.snapshots
         info = snapshots.newest
         is_new = info is not None and (self._backup is None or self._backup.last < info.meta.index)
@@ -370,10 +367,10 @@ class BackupWriter:
         await self._in_steps(partial(archive.prune, self._settings.keep, milliseconds(self._settings.every)))
         self._is_copying = False
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await self._in_steps(lambda _tell: work())
 
-    async def _in_steps(self, work: Callable[[OnProgress], T]) -> T:
+    async def _in_steps[T](self, work: Callable[[OnProgress], T]) -> T:
         """Return the result of `work`, which runs in a thread and tells after each step. If one takes long, say so."""
         began_ms = clock.now_ms()
 

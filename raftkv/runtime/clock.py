@@ -1,8 +1,6 @@
 """The clock, and all random numbers. No other module reads a clock or makes random numbers, so that everything else can
 be repeated exactly."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from datetime import UTC, datetime

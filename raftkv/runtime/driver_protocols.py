@@ -1,8 +1,6 @@
 """What a `Driver` works with. A member gives it sockets and threads. The simulator and the test clusters give it
 models of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
@@ -27,7 +25,7 @@ class DriverOwner(Protocol):
 
 
 class DriverClock(Protocol):
-    """See `clock.py`."""
+    """The driver's source of time. See `clock.py`."""
 
     def now_ms(self) -> int: ...
 
@@ -47,7 +45,7 @@ class DriverLink(Protocol):
 
 
 class DriverLinks(Protocol):
-    """See `peers/links.py`."""
+    """The links to other members. See `peers/links.py`."""
 
     def get(self, peer_id: int, /) -> DriverLink | None: ...
 
@@ -55,7 +53,7 @@ class DriverLinks(Protocol):
 
 
 class DriverDisk(Protocol):
-    """See `disk_thread.py`."""
+    """Writes the log in the background. See `disk/disk_thread.py`."""
 
     done: int
     told: int
@@ -66,23 +64,25 @@ class DriverDisk(Protocol):
 
 
 class DriverJobs(Protocol):
-    """See `job_thread.py`."""
+    """Runs jobs in the background. See `disk/job_thread.py`."""
 
     def submit(self, jobs: list[Job], /) -> None: ...
 
 
 class DriverEffects(Protocol):
-    """See `effect_runner.py`."""
+    """Runs the machine's effects. See `effects/effect_runner.py`."""
 
     def on_input(self) -> None: ...
 
 
 class DriverLiveness(Protocol):
-    """See `peers/liveness_thread.py`."""
+    """Exchanges signs of life with other members. See `peers/liveness_thread.py`."""
 
     @property
     def heard(self) -> Iterable[HeardLiveness]: ...
 
     def beat(self, now_ms: int, /) -> None: ...
+
+    def beat_at_once(self, now_ms: int, /) -> None: ...
 
     def take_unreachable(self) -> list[tuple[int, int]]: ...

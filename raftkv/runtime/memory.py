@@ -9,8 +9,6 @@ If that is not enough, a part of the limit is withheld from the data, in proport
 fragmentation costs a cache few keys, and deleting data makes room even if RSS does not fall.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Callable

@@ -4,13 +4,12 @@ A member's limit is one of these (docs/decisions/members.md#the-automatic-memory
 
 - `redis.memory_bytes_max`. It limits the whole process, so ``raftkv-server`` adds `RedisConf.process_bytes` to a
   `maxmemory` that was chosen for Redis. Provisioning tools compare CONFIG GET with the value that they want, so it
-  subtracts that amount again. The log and INFO have the sum. For other members, both names mean the same.
+  shows the value from which the limit was made. The log and INFO have the sum. For other members, both names mean the
+  same.
 - Without that setting, the automatic limit: the share `redis.memory_percent_max` of the memory of the machine or
   container. The first leader of a cluster logs the share, so an existing cluster has none until an operator sets it.
   This limit refuses commands that need memory, and never evicts.
 """
-
-from __future__ import annotations
 
 import math
 from typing import Final
@@ -55,9 +54,16 @@ _ADVICE_RATIO: Final = 1.1
 # ---- maxmemory
 
 
-def shown_maxmemory(settings: Settings) -> int:
-    limit_bytes, process_bytes = settings.redis.memory_bytes_max, settings.redis_conf.process_bytes
-    return limit_bytes - process_bytes if limit_bytes > process_bytes else limit_bytes
+def shown_maxmemory(settings: Settings, given_bytes: int = 0) -> int:
+    """Return the `maxmemory` that gives the present limit. `given_bytes`: that of its last CONFIG SET or reload.
+
+    The cluster stores only the limit. Many values give `safe_limit_bytes`, so there a subtraction would be wrong.
+    """
+    limit_bytes, conf = settings.redis.memory_bytes_max, settings.redis_conf
+    for maxmemory in (given_bytes, conf.maxmemory):
+        if maxmemory and raised_limit(maxmemory, conf.process_bytes) == limit_bytes:
+            return maxmemory
+    return limit_bytes - conf.process_bytes if conf.process_bytes < limit_bytes < safe_limit_bytes() else limit_bytes
 
 
 def limit_for(maxmemory: int, settings: Settings) -> int:
@@ -99,7 +105,8 @@ def founding_settings(settings: Settings) -> dict[str, str]:
 
 
 def automatic_limit_bytes(settings: Settings) -> int:
-    """0: there is none. An embedded member has none, because its application's memory would count."""
+    """Return the memory limit that applies without `maxmemory`. 0: there is none. An embedded member has none, because
+    its application's memory would count."""
     percent = settings.redis.memory_percent_max
     if percent <= 0 or settings.redis.memory_bytes_max or not PROGRAM.is_member:
         return 0

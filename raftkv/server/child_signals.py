@@ -4,8 +4,6 @@ These handlers pass a signal to the event loop, which a child does not run. So i
 `forced_stop.py` ends it and logs that the member was stopped.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

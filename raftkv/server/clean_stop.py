@@ -13,8 +13,6 @@
 A step without work takes no time. See docs/decisions/members.md#clean-stops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

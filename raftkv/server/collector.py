@@ -14,8 +14,6 @@ the next one begins.
 Nothing is frozen for a user's state machine, because its state may have cycles.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -38,7 +36,7 @@ _NEVER: Final = 1 << 30
 
 
 class Collector:
-    """`freezes`: whether the state machine keeps the rule above."""
+    """Decides when the garbage collector runs. `freezes`: whether the state machine keeps the rule above."""
 
     def __init__(self, *, freezes: bool) -> None:
         self._freezes = freezes

@@ -1,7 +1,5 @@
 """Finds files of a member that every user of the machine can read or change. The member warns of them, and starts."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

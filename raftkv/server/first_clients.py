@@ -4,8 +4,6 @@ A cluster's only member first applies its log. Until then it could only answer -
 exit. A member of several accepts clients at once, because the leader may serve them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ expression match. So a stop signal also starts a timer, whose handler exits if t
 SIGKILL, this loses no acknowledged write.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import traceback

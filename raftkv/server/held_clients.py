@@ -5,8 +5,6 @@ queue behind the connections of ordinary clients. So all of them are accepted, a
 probe gets its reply. The others are held unread, and are served when the script has ended.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The snapshot with which a cluster's only member stops. `raftkv-server` exports it for Redis."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,12 +1,9 @@
 """Makes the state machine that the setting `machine.class` names, with the extensions of `redis.extensions`."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import re
 import sys
-import typing
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -16,10 +13,14 @@ import msgspec
 from raftkv.errors import ConfigError
 from raftkv.frontend.local_commands import is_free
 from raftkv.machine.construction import signature_of
+from raftkv.machine.declared.annotations import annotations_of
+from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.declared.signatures import DeclarationError
+from raftkv.machine.determinism.imports import compile_like_bytecode_files, resolve_lazy_imports
 from raftkv.machine.interface import StateMachine, as_state_machine
 from raftkv.machine.schemas.declarations import stored_name
 from raftkv.machine.strict import watch
+from raftkv.machine.user_code import user_code_of
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.extensions.extension import Extension
 from raftkv.redis.extensions.loading import command_names
@@ -56,7 +57,9 @@ def ready(machine: StateMachine, settings: Settings, extensions: Sequence[Extens
         _extend(machine, wanted, with_defaults=settings.redis.default_extensions)
     _check_names(settings.machine.class_, machine)
     machine = as_state_machine(machine)
-    return watch(machine) if settings.machine.strict else machine
+    if (code := user_code_of(machine)) is not None:
+        resolve_lazy_imports(code.modules)
+    return watch(machine, has_outcomes=declared_machine(machine) is not None) if settings.machine.strict else machine
 
 
 def _extend(machine: StateMachine, wanted: Sequence[Extension | str], *, with_defaults: bool) -> None:
@@ -87,9 +90,11 @@ def load_extension(name: Extension | str) -> Extension:
 
 def _imported(name: str, wrong: Callable[[str], ConfigError]) -> object:
     module_name, _, attribute = name.partition(":")
-    if not module_name.startswith("raftkv.") and os.getcwd() not in sys.path:
-        # Do the same as `python -m`: a state machine in the current directory can be served without being installed.
-        sys.path.insert(0, os.getcwd())
+    if not module_name.startswith("raftkv."):
+        compile_like_bytecode_files()
+        if os.getcwd() not in sys.path:
+            # As `python -m` does: a state machine in the current directory can be served without being installed.
+            sys.path.insert(0, os.getcwd())
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
@@ -132,13 +137,14 @@ def _instance(name: str, kind: type[StateMachine], options: dict[str, object]) -
 
 def _typed(name: str, kind: type[StateMachine], options: dict[str, object]) -> dict[str, object]:
     """Convert the options to the types in the annotations of `__init__`. Options from flags and variables are text."""
-    try:
-        annotations = typing.get_type_hints(kind.__init__)
-    except Exception as error:
-        raise _wrong(name, f"the annotations of its __init__ cannot be read: {error}") from error
     parameters = signature_of(kind).parameters
     rest = next((each.name for each in parameters.values() if each.kind is each.VAR_KEYWORD), "")
-    wanted = {option: annotations.get(option if option in parameters else rest, Any) for option in options}
+    taken_by = {option: option if option in parameters else rest for option in options}
+    try:
+        annotations = annotations_of(kind.__init__, taken_by.values())
+    except Exception as error:
+        raise _wrong(name, f"the annotations of its __init__ cannot be read: {error}") from error
+    wanted = {option: annotations.get(parameter, Any) for option, parameter in taken_by.items()}
     return {option: _converted(name, option, value, wanted[option]) for option, value in options.items()}
 
 

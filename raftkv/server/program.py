@@ -1,7 +1,5 @@
 """What a program adds to the life of its member. ``raftkv-server`` keeps Redis's files in this way."""
 
-from __future__ import annotations
-
 from raftkv.datadir.redis_files.cleanup import clear_recorded_files
 from raftkv.runtime.member import Member
 from raftkv.runtime.peers.identity import MemberIdentity
@@ -26,7 +24,10 @@ class ProgramHooks:
         clear_recorded_files(Files(), member.settings.node.data_dir, member.log)
 
     def on_tick(self, member: Member) -> None:
-        """Also called just before the first client is accepted."""
+        """Called at each tick, and also just before the first client is accepted."""
+
+    def check_stop(self) -> None:
+        """The member has stopped as asked. Raise Fatal if the exit code must report a failure of `at_stop`."""
 
     def on_failed(self, error: Exception) -> None:
         """The process has logged this error, and is about to exit."""

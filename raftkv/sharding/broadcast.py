@@ -4,8 +4,6 @@ A group that is down is left without the script or the session, and answers NOSC
 these errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -64,7 +62,10 @@ class SessionRenewals:
 
     def _renew(self, session_id: int) -> None:
         routes = self._routes
-        sessions, now_ms = routes.group.state.system_machine.sessions.table, routes.group.node.now_ms
+        sessions, now_ms = (
+            routes.replica_context.state.system_machine.sessions.table,
+            routes.replica_context.node.now_ms,
+        )
         if (session := sessions.get(session_id)) is None:
             return
         renewed_ms = self._renewed_ms.get(session_id)

@@ -1,9 +1,7 @@
-"""Copies the catalog of a spread database from its owner, so that this member builds its views before the first query.
+"""Copies the catalog of a sharded database from its owner, so that this member builds its views before the first query.
 
 The copy is a hint, and not part of the state: each query brings its own definition.
 """
-
-from __future__ import annotations
 
 from raftkv.commands.command import READ
 from raftkv.machine.internal_commands import READ_CATALOG
@@ -18,9 +16,9 @@ from raftkv.wire.resp_values import value_of
 
 class CatalogCopies(Part):
     def __init__(self, routing: Routing) -> None:
-        super().__init__(routing.group)
+        super().__init__(routing.replica_context)
         self._routing = routing
-        self._system = routing.group.state.system_machine
+        self._system = routing.replica_context.state.system_machine
         self._is_reading = False
 
     def _announced(self) -> dict[int, bytes]:
@@ -28,7 +26,7 @@ class CatalogCopies(Part):
         routing, digests = self._routing, {}
         for number, remote in routing.remote.items():
             for database, digest in remote.state.catalogs.items():
-                owner = routing.placement.spread.get(database)
+                owner = routing.placement.sharded.get(database)
                 if owner and owner.group_of(CATALOG_KEY) == number and routing.ownership.has_part_of(database):
                     digests[database] = digest
         return digests
@@ -48,7 +46,7 @@ class CatalogCopies(Part):
 
     def _lacks_leader(self, database: int) -> bool:
         """Whether the owner of a catalog cannot announce it. The views should outlast its failover."""
-        owner = self._routing.placement.spread.get(database)
+        owner = self._routing.placement.sharded.get(database)
         return owner is not None and not self._routing.has_leader(owner.group_of(CATALOG_KEY))
 
     def _read(self, databases: list[int]) -> Plan[None]:

@@ -8,8 +8,6 @@ Members race for the same element. So that the fastest does not always win, each
 that an attempt takes, and less the more often its client has lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
@@ -46,7 +44,10 @@ class _Client(msgspec.Struct, eq=False):
 
 
 class _Queue(msgspec.Struct, eq=False):
-    """clients: oldest first. probe: (where it waits, its ticket). ready: how many clients may try next."""
+    """The clients that wait for one key.
+
+    clients: oldest first. probe: (where it waits, its ticket). ready: how many clients may try next.
+    """
 
     database: int
     command: tuple[bytes, ...]
@@ -57,13 +58,16 @@ class _Queue(msgspec.Struct, eq=False):
 
 
 class CrossShardWaits:
-    """`begin` and `stop` are those of `WaitingClients`. `part` calls `poll` while queues are `due`."""
+    """The blocked clients of this member that need several groups.
+
+    `begin` and `stop` are those of `WaitingClients`. `part` calls `poll` while queues are `due`.
+    """
 
     def __init__(self, part: Part, routes: Routes, waiting_in: Callable[[int], WaitingClients]) -> None:
         self.due: dict[_Queue, int] = {}
         """Queue -> when its clients try, or it sends its probe."""
 
-        self._part, self._routes, self._group = part, routes, part.group
+        self._part, self._routes, self._replica_context = part, routes, part.replica_context
         self._waiting_in = waiting_in
         self._clients: dict[int, _Client] = {}
         self._queues: dict[tuple[int, tuple[bytes, ...]], _Queue] = {}
@@ -99,17 +103,17 @@ class CrossShardWaits:
                 del self._queues[queue.database, queue.command]
                 if queue.probe is not None:
                     queue.probe[0].stop(queue.probe[1])
-        self._group.events.append(event)
+        self._replica_context.events.append(event)
         self._part.wake()
 
     # ---- probes
 
     def _schedule(self, queue: _Queue, delay_ms: int = 0) -> None:
-        self.due.setdefault(queue, self._group.node.now_ms + delay_ms)
+        self.due.setdefault(queue, self._replica_context.node.now_ms + delay_ms)
         self._part.wake()
 
     def poll(self) -> None:
-        for queue in [queue for queue, due_ms in self.due.items() if due_ms <= self._group.node.now_ms]:
+        for queue in [queue for queue, due_ms in self.due.items() if due_ms <= self._replica_context.node.now_ms]:
             del self.due[queue]
             for client in [*islice((each for each in queue.clients if not each.is_trying), queue.ready)]:
                 run_plan(self._routes, self._attempt(client))
@@ -120,7 +124,7 @@ class CrossShardWaits:
     def _send_probe(self, queue: _Queue) -> None:
         group = self._routes.placement.route_of(list(queue.command), queue.database)
         assert isinstance(group, int)
-        waiting, ticket = queue.probe = self._waiting_in(group), self._group.random.getrandbits(61)
+        waiting, ticket = queue.probe = self._waiting_in(group), self._replica_context.random.getrandbits(61)
         waiting.listeners[ticket] = partial(self._on_probe, queue)
         waiting.begin(ticket, queue.database, list(queue.command))
 
@@ -128,7 +132,7 @@ class CrossShardWaits:
         queue.probe = None
         if isinstance(event, ClientServed) and isinstance(event.reply, int) and queue.clients:
             queue.ready, oldest = event.reply, next(iter(queue.clients))
-            self._schedule(queue, self._group.random.randint(0, self._attempt_ms) // (1 + oldest.losses))
+            self._schedule(queue, self._replica_context.random.randint(0, self._attempt_ms) // (1 + oldest.losses))
             return
         if isinstance(event, WaitEnded) and event.refusal is not None:
             for client in [each for each in queue.clients if not each.is_trying]:
@@ -139,12 +143,12 @@ class CrossShardWaits:
     # ---- attempts
 
     def _attempt(self, client: _Client) -> Plan[None]:
-        databases, began_ms = {0: client.database} if client.database else {}, self._group.node.now_ms
+        databases, began_ms = {0: client.database} if client.database else {}, self._replica_context.node.now_ms
         request = Request(WRITE, [client.command], databases, command_bytes(client.command), _InResp3(), INTERNAL)
         self._set_trying(client, is_trying=True)
         [reply] = (yield {0: step_of(request, Step())})[0]
         self._set_trying(client, is_trying=False)
-        self._attempt_ms = min(self._group.node.now_ms - began_ms, DELAY_MS_MAX)
+        self._attempt_ms = min(self._replica_context.node.now_ms - began_ms, DELAY_MS_MAX)
         failure = unavailability_in(reply)
         if failure is not None and may_have_run(failure):
             self._end(client, WaitLost(client.ticket, failure))
@@ -164,7 +168,8 @@ class CrossShardWaits:
 
 
 class _InResp3(ErrorResponder):
-    """Only RESP3 keeps the types of a reply, from which the client's member can encode either version."""
+    """A responder that asks for RESP3. Only RESP3 keeps the types of a reply, from which the client's member can encode
+    either version."""
 
     resp3 = True
 

@@ -6,10 +6,8 @@ Each change is one internal command, ``RAFT.GROUPS <change in MessagePack>``.
 other groups copy it into their logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Final, TypeVar, cast, get_args
+from typing import Any, Final, cast, get_args
 
 import msgspec
 
@@ -42,7 +40,7 @@ class Shared(msgspec.Struct, array_like=True, frozen=True):
 
 
 class AddGroup(msgspec.Struct, array_like=True, tag="add"):
-    """`first`: group 1, for the time until its leader reports."""
+    """Adds a group to the table. `first`: group 1, for the time until its leader reports."""
 
     number: Natural
     members: GroupMembers
@@ -94,7 +92,7 @@ class RaiseClusterVersion(msgspec.Struct, array_like=True, tag="version"):
 
 
 class CopyShared(msgspec.Struct, array_like=True, tag="copy"):
-    """For the group with this `number`."""
+    """Copies what all groups share into the group with this `number`."""
 
     number: Natural
     shared: Shared
@@ -110,7 +108,6 @@ class OpenSession(msgspec.Struct, array_like=True, tag="open"):
 InFirstGroup = AddGroup | RemoveGroup | BeginMove | StopMove | GroupReport | RaiseClusterVersion
 Change = InFirstGroup | CopyShared | OpenSession | MoveChange | RecoveryChange | ScriptChange | TransactionChange
 
-_Kind = TypeVar("_Kind", bound=msgspec.Struct)
 
 decode_change: Final[Callable[[bytes], Change]] = msgspec.msgpack.Decoder(Change).decode
 
@@ -126,11 +123,11 @@ def is_change(argv: list[bytes], kind: type[msgspec.Struct]) -> bool:
     return argv[1].startswith(msgspec.msgpack.encode(kind.__struct_config__.tag), 1)
 
 
-def change_in(argv: list[bytes], kind: type[_Kind]) -> _Kind | None:
+def change_in[Kind: msgspec.Struct](argv: list[bytes], kind: type[Kind]) -> Kind | None:
     """Return the change in a command, if it is of this kind."""
     try:
-        return cast(_Kind, decode_change(argv[1])) if is_change(argv, kind) else None
-    except (msgspec.DecodeError, UnicodeDecodeError):
+        return cast(Kind, decode_change(argv[1])) if is_change(argv, kind) else None
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

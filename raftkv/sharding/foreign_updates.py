@@ -7,8 +7,6 @@ of the entry that has changed it. So a member that has the reply to a change kno
 know which keys, so it tells all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Final
 
@@ -30,8 +28,8 @@ _KEY_BYTES: Final = 16
 
 
 class ForeignUpdates(Part):
-    def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
+        super().__init__(replica_context)
         sync_sender.forgetting.append(self._forget)
         self._sync_sender = sync_sender
         self._told: GroupTable | None = None
@@ -45,7 +43,7 @@ class ForeignUpdates(Part):
         self._watched_here: Container[bytes] | None = None
 
     def _state(self) -> GroupState:
-        system = self.group.state.system_machine
+        system = self.replica_context.state.system_machine
         if (table := shard_state(system).groups) is None:
             return GroupState(True, version=system.version, level=active_level(system))
         return GroupState(
@@ -53,16 +51,16 @@ class ForeignUpdates(Part):
         )
 
     def _catalogs(self) -> dict[int, bytes]:
-        keyspace = keyspace_of(self.group.state.system_machine)
-        return {each: digest for each in keyspace.spread if (digest := keyspace.databases[each].catalog.digest)}
+        keyspace = keyspace_of(self.replica_context.state.system_machine)
+        return {each: digest for each in keyspace.sharded if (digest := keyspace.databases[each].catalog.digest)}
 
     def introduce(self, member: int) -> None:
         self._introduced.add(member)
-        self.group.links.send(member, self._state())
+        self.replica_context.links.send(member, self._state())
 
     def _tell(self, members: set[int], message: PeerMessage) -> None:
         for member in sorted(members):
-            self.group.links.send(member, message)
+            self.replica_context.links.send(member, message)
 
     def on_role(self, entered: Sequence[Role]) -> None:
         if entered:
@@ -71,7 +69,7 @@ class ForeignUpdates(Part):
                 self._forget(member)
 
     def on_entry(self, context: Context) -> None:
-        system = self.group.state.system_machine
+        system = self.replica_context.state.system_machine
         table, catalogs = shard_state(system).groups, self._catalogs()
         has_new_level = system.version != self._told_version or system.record is not self._told_record
         if table is not self._told or has_new_level or catalogs != self._told_catalogs:
@@ -90,7 +88,7 @@ class ForeignUpdates(Part):
     def report_changes(self, keys: Container[bytes] | None) -> None:
         """Clients of this member want to hear of these keys (`Changes.report_changes`)."""
         self._watched_here = keys
-        changes_of(self.group.state.machine).report_changes(EVERY_KEY if self._watching else keys)
+        changes_of(self.replica_context.state.machine).report_changes(EVERY_KEY if self._watching else keys)
 
     def _on_changes_wanted(self, member: int, message: ChangesWanted) -> None:
         was_watched = bool(self._watching)

@@ -1,7 +1,5 @@
 """Makes one reply of the replies that several groups have given to one command, as `Command.merge` says."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from random import Random
 from zlib import crc32
@@ -15,8 +13,11 @@ from raftkv.wire.resp_values import error_in, is_null, value_of
 def merge(
     spec: Command | None, replies: Mapping[int, Reply], chance: Random, groups_of_keys: Sequence[int] = ()
 ) -> Reply:
-    """`spec`: None for an internal command. `replies`: group -> its reply, which is no error.
-    `groups_of_keys`: for a command that was split."""
+    """Merge the groups' replies into one.
+
+    `spec`: None for an internal command. `replies`: group -> its reply, which is no error.
+    `groups_of_keys`: for a command that was split.
+    """
     parts = list(replies.values())
     match "first" if spec is None else spec.merge:
         case "first":

@@ -19,8 +19,6 @@ none. So it gets a `GroupOutcome` for each entry that concerns it::
    restarts from that snapshot and becomes leader, these entries do not count as missing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -29,7 +27,8 @@ import msgspec
 
 from raftkv.commands.failures import REPLY_TOO_LARGE
 from raftkv.commands.replies import Reply
-from raftkv.machine.interface import Batch, Context
+from raftkv.machine.batch import Batch
+from raftkv.machine.interface import Context
 from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
 from raftkv.replica.forwarding.remote_replies import encoded_for_member, in_parts
 from raftkv.replica.part import Part, ReplicaContext, Tick
@@ -67,15 +66,15 @@ class _Kept(msgspec.Struct, eq=False):
 
 
 class Outcomes(Part):
-    def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, sync_sender: LeaderSyncSender) -> None:
+        super().__init__(replica_context)
         self._sync_sender = sync_sender
         self._due_ms = 0
         self.on_restored()
 
     def on_restored(self) -> None:
         self._kept: dict[int, _Kept] = {}
-        self._kept_after = self.group.state.applied
+        self._kept_after = self.replica_context.state.applied
         """Like `_Kept.after`, for all members."""
 
     def on_entry(self, batch: Batch, context: Context, replies: list[Reply], results: list[BatchResults]) -> None:
@@ -96,7 +95,7 @@ class Outcomes(Part):
             members = {waiter.ticket: waiter.member for waiter in batch.waiters}
             for ticket, reply in context.served:
                 if member := members.get(ticket):
-                    is_too_long = is_longer(reply, self.group.settings.message_bytes_max // 2)
+                    is_too_long = is_longer(reply, self.replica_context.settings.message_bytes_max // 2)
                     served = [(ticket, pack(REPLY_TOO_LARGE if is_too_long else reply))]
                     outcomes.setdefault(member, []).append(GroupOutcome(0, [], served))
         for member, messages in outcomes.items():
@@ -106,14 +105,14 @@ class Outcomes(Part):
                 self._send(member, messages)
 
     def _of_replies(self, number: int, replies: list[Reply], resp3: bool, start: int = 0) -> Iterator[GroupOutcome]:
-        bytes_max = self.group.settings.message_bytes_max
+        bytes_max = self.replica_context.settings.message_bytes_max
         for part in in_parts(encoded_for_member(replies, resp3, bytes_max), bytes_max):
             yield GroupOutcome(0, [(number, start, part)])
             start += len(part)
 
     def _send(self, member: int, messages: Sequence[GroupOutcome]) -> None:
         for message in messages:
-            self.group.links.send(member, message)
+            self.replica_context.links.send(member, message)
 
     def _keep(self, member: int, index: int, messages: list[GroupOutcome]) -> None:
         size_bytes = 0
@@ -122,7 +121,7 @@ class Outcomes(Part):
             for _, _, replies in message.replies:
                 size_bytes += sum(map(len, replies)) + _REPLY_BYTES * len(replies)
         kept = self._kept.get(member) or self._kept.setdefault(member, _Kept())
-        kept.outcomes.append((index, self.group.node.now_ms, size_bytes, messages))
+        kept.outcomes.append((index, self.replica_context.node.now_ms, size_bytes, messages))
         kept.size_bytes += size_bytes
         while kept.size_bytes > KEPT_BYTES_MAX:
             kept.after = kept.drop_oldest()
@@ -139,11 +138,11 @@ class Outcomes(Part):
         return max(self._kept_after, kept.after)
 
     def send_empty_ranges(self) -> None:
-        for member in self.group.links.foreign:
+        for member in self.replica_context.links.foreign:
             kept = self._kept.get(member) or _Kept()
             newest = kept.outcomes[-1][0] if kept.outcomes else 0
             after = max(self._kept_after, kept.after, newest)
-            self.group.send(member, GroupOutcome(0, empty_range=(after, self.group.state.applied)))
+            self.replica_context.send(member, GroupOutcome(0, empty_range=(after, self.replica_context.state.applied)))
 
     def on_tick(self, tick: Tick) -> None:
         if tick.now_ms < self._due_ms:
@@ -154,6 +153,6 @@ class Outcomes(Part):
                 self._kept_after = max(self._kept_after, kept.drop_oldest())
             if not kept.outcomes and kept.after <= self._kept_after:
                 del self._kept[member]
-        progress = GroupOutcome(self.group.state.applied)
-        for member in filter(self._sync_sender.serves, self.group.links.foreign):
-            self.group.links.send(member, progress)
+        progress = GroupOutcome(self.replica_context.state.applied)
+        for member in filter(self._sync_sender.serves, self.replica_context.links.foreign):
+            self.replica_context.links.send(member, progress)

@@ -1,21 +1,16 @@
-"""Divides many commands of a spread database among the groups at once. Hot.
+"""Divides many commands of a sharded database among the groups at once.
 
 These functions know only *simple* commands, which have one key or can be split by their keys (`CommandKeys.key_steps`).
 With `CommandKeys.route_steps`, they also know scripts whose keys are in one group. For any other, they return None.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import islice, pairwise
-from typing import TypeVar
 
 from raftkv.commands.slots import SlotTables, group_in
 from raftkv.compiled import has_compiled
 from raftkv.redis.used_keys import COUNTED, KeySteps, simple_keys_of
-
-_T = TypeVar("_T")
 
 Place = int | tuple[list[bytes], list[int]]
 """The group of a command. If it is split: the command, and the group of each key."""
@@ -40,9 +35,9 @@ def _places(commands: list[list[bytes]], steps: KeySteps, tables: SlotTables) ->
 
 
 @has_compiled
-def groups_of_commands(
-    commands: list[list[bytes]], steps: KeySteps, tables: SlotTables, several: _T
-) -> list[int | _T] | None:
+def groups_of_commands[T](
+    commands: list[list[bytes]], steps: KeySteps, tables: SlotTables, several: T
+) -> list[int | T] | None:
     """Return the group of each command, or `several`."""
     places = _places(commands, steps, tables)
     return None if places is None else [place if isinstance(place, int) else several for place in places]

@@ -1,11 +1,9 @@
 """Where a pipeline is cut if its commands need several groups.
 
-A pipeline keeps its order, so each part waits for the replies to the one before. In a spread database, the group
+A pipeline keeps its order, so each part waits for the replies to the one before. In a sharded database, the group
 changes with nearly every command. Such a run of commands goes as one transaction across groups instead
 (`transactions/`).
 """
-
-from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import cache
@@ -57,14 +55,14 @@ def merge_parts(stops: list[int], request: Request, routes: Sequence[CommandRout
         return stops
     alone = _routed_alone(request.commands, routes, placement.keys)
     is_one_run = not alone and may_all_join(request.commands, placement.keys)
-    if is_one_run and placement.spread_for(request.commands, request.databases):  # hot
+    if is_one_run and placement.spread_for(request.commands, request.databases):  # a frequent case
         return stops[-1:]
     merged = set(stops)
     start = 0
     for database, run in groupby(_joinable_databases(request, alone, placement.keys)):
         stop = start + len(list(run))
         inside = merged.intersection(range(start + 1, stop))
-        if database in placement.spread and len(inside) >= PARTS_MAX:
+        if database in placement.sharded and len(inside) >= PARTS_MAX:
             merged -= inside
             merged |= {start, stop}
         start = stop
@@ -75,7 +73,7 @@ def merge_parts(stops: list[int], request: Request, routes: Sequence[CommandRout
 def _routed_alone(commands: list[list[bytes]], routes: Sequence[CommandRoute], keys: CommandKeys) -> set[int]:
     """Return the positions of the commands that neither have one group nor can be split. One that runs on copies must
     not join others, because it may be refused for their size."""
-    if {*map(type, routes)} == {int}:  # hot
+    if {*map(type, routes)} == {int}:  # a frequent case
         return set()
     alone = set()
     cross_shard = Fanout.CROSS_SHARD

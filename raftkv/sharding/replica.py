@@ -1,7 +1,5 @@
 """The replica that a member runs: that of its own group, and the way to all others."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 
@@ -18,7 +16,10 @@ from raftkv.sharding.wait_timeouts import WaitTimeouts
 
 
 class ShardedReplica(Replica):
-    """`submit` and `waiting` reach only this group. Clients' commands go to `router`, which has both for any key."""
+    """A `Replica` that also reaches the other groups.
+
+    `submit` and `waiting` reach only this group. Clients' commands go to `router`, which has both for any key.
+    """
 
     def __init__(self, member_id: int, members: Membership, **arguments: Any) -> None:
         self.router: Replica | Routing | FencedRouter = self
@@ -50,9 +51,9 @@ class ShardedReplica(Replica):
         member has begun is finished. Call this repeatedly.
 
         A leader without a successor must not end between a commit and its outcome for another shard."""
-        self.group.is_winding_down = True
-        self.group.is_stopping = not self.groups.has_open_commit
-        return self.group.is_stopping and not self._proposer.proposals.waiting
+        self.replica_context.is_winding_down = True
+        self.replica_context.is_stopping = not self.groups.has_open_commit
+        return self.replica_context.is_stopping and not self._proposer.proposals.waiting
 
     def on_link_down(self, peer: int) -> None:
         if peer in self.groups.foreign:

@@ -8,11 +8,9 @@ It gets the replies under the same keys. A step that has failed has its `Failure
 answers its client itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Mapping, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -28,16 +26,15 @@ from raftkv.sharding.placement import Placement
 from raftkv.sharding.remote_group import RemoteGroup
 from raftkv.sharding.transactions.executor import Executor
 
-_T = TypeVar("_T")
-
-Plan = Generator[Mapping[int, Request], dict[int, list[Reply]], _T]
+type Plan[T] = Generator[Mapping[int, Request], dict[int, list[Reply]], T]
 
 
 class Step(Route, frozen=True, kw_only=True, eq=False):
     """Where a request of a plan goes.
 
     group: this group, whatever the commands are. 0: their keys decide.
-    placement: the one by which `group` was chosen. If the keys or the `share` have moved since, the reply is OUTDATED.
+    placement: the one by which `group` was chosen. If the keys or the `slots_digest` have moved since, the reply is
+        OUTDATED.
     awaits_sharing: whether its plan already waits until all members have the change.
     """
 
@@ -49,7 +46,7 @@ class Step(Route, frozen=True, kw_only=True, eq=False):
 class Routes(Protocol):
     """What plans use of `Routing`."""
 
-    group: ReplicaContext
+    replica_context: ReplicaContext
     retries: Retries
     number: int
     fences: dict[int, int]
@@ -107,8 +104,13 @@ def run_plan(routes: Routes, plan: Plan[None], replies: dict[int, list[Reply]] |
 
 
 class StepResponder(OwnResponder):
-    def __init__(self, step: Request, then: Callable[[list[Reply]], None]) -> None:
-        self.resp3, self.readonly = step.responder.resp3, step.responder.readonly
+    """A responder that calls `then` with one reply for each command of `step`, also if the step has failed.
+
+    readonly: see `Responder`. It also holds if the step's present responder has it.
+    """
+
+    def __init__(self, step: Request, then: Callable[[list[Reply]], None], *, readonly: bool = False) -> None:
+        self.resp3, self.readonly = step.responder.resp3, readonly or step.responder.readonly
         self._count = len(step.commands)
         self._then = then
 

@@ -4,8 +4,6 @@ Only the leader of that group measures it. It sends `SlowCommand` ahead of the r
 command and its client. The parts of a cross-shard transaction stay in the SLOWLOG of the leaders that execute them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from raftkv.machine.internal_commands import GROUPS
@@ -20,8 +18,8 @@ _Source = tuple[RemoteResponder, int]
 
 
 class SlowCommands(Part):
-    def __init__(self, group: ReplicaContext, remote: Mapping[int, RemoteGroup]) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, remote: Mapping[int, RemoteGroup]) -> None:
+        super().__init__(replica_context)
         self._remote = remote
         self._index(())
 
@@ -29,18 +27,21 @@ class SlowCommands(Part):
 
     def pass_on(self, argv: list[bytes], duration_ns: int) -> bool:
         """Tell the foreign member that has sent a command which is being executed. Returns whether there is one."""
-        if self.group.executing is not self._indexed:
-            self._index(self.group.executing)
-        source = self._sources.get(id(self.group.state.meter.outermost(argv)))
+        if self.replica_context.executing is not self._indexed:
+            self._index(self.replica_context.executing)
+        source = self._sources.get(id(self.replica_context.state.meter.outermost(argv)))
         if source is None:
             return False
         responder, position = source
         inner = [] if responder.forward.commands[position] is argv else argv
-        self.group.links.send(responder.member, SlowCommand(responder.forward.request_id, position, inner, duration_ns))
+        self.replica_context.links.send(
+            responder.member, SlowCommand(responder.forward.request_id, position, inner, duration_ns)
+        )
         return True
 
     def _index(self, requests: Sequence[Request]) -> None:
-        """With a low limit, all commands of an entry are slow, and a search for each would take too long."""
+        """Index the commands of foreign members. With a low limit, all commands of an entry are slow, and a search for
+        each would take too long."""
         self._indexed = requests
         self._sources: dict[int, _Source] = {}
         """By the `id` of the command."""
@@ -61,13 +62,13 @@ class SlowCommands(Part):
         return {SlowCommand: self._on_slow}
 
     def _on_slow(self, sender: int, slow: SlowCommand) -> None:
-        remote = self._remote.get(self.group.links.foreign.get(sender, 0))
+        remote = self._remote.get(self.replica_context.links.foreign.get(sender, 0))
         forwarded = None if remote is None else remote.forwarder.in_flight.get(slow.request_id)
         if forwarded is None or slow.position >= len(forwarded.message.commands):
             return
         sent = forwarded.message.commands[slow.position]
         client = _sender_at(forwarded.requests, slow.position)
-        meter = self.group.state.meter
+        meter = self.replica_context.state.meter
         with meter.contained("slow commands"):
             meter.on_slow_elsewhere(slow.inner or sent, slow.duration_ns, client)
 

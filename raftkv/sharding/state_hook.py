@@ -1,13 +1,11 @@
 """The hook `StateHook`: how a group executes and admits the entries of this package."""
 
-from __future__ import annotations
+from typing import get_args
 
-from typing import TypeVar, get_args
-
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.replies import Reply
 from raftkv.machine.interface import Context
 from raftkv.replica.system.state import SystemState
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.apply import execute, note_changes, on_restored, versions_of
 from raftkv.sharding.entries import OpenSession, change_with_branch, is_change
 from raftkv.sharding.moves.entries import Fill
@@ -16,10 +14,8 @@ from raftkv.sharding.recovery.entries import Refill
 from raftkv.sharding.state import ShardState
 from raftkv.sharding.transactions.entries import Abort, AnyDecision, Commit
 
-_System = TypeVar("_System", bound=SystemState)
 
-
-def with_sharding(system: _System) -> _System:
+def with_sharding[System: SystemState](system: System) -> System:
     """Extend a new state, before anything is restored or applied."""
     system.hook = ShardingHook(system)
     return system

@@ -12,8 +12,6 @@ member applies the log up to the read index, and then asks its own state. Neithe
 cross-shard transaction has locked the key: AWAIT then goes through the log, like any other read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -21,8 +19,8 @@ from typing import Final
 import msgspec
 
 from raftkv.commands.command import READ
-from raftkv.commands.failures import NO_QUORUM, Failure
-from raftkv.commands.replies import Encoded, Error, Reply, unknown_command
+from raftkv.commands.failures import NO_QUORUM
+from raftkv.commands.replies import Error, Reply
 from raftkv.errors import Fatal
 from raftkv.machine.envelope import Envelope, inside_once, is_once
 from raftkv.machine.interface import IN_DATABASE_0
@@ -30,7 +28,8 @@ from raftkv.redis.handlers.blocking import wait_of
 from raftkv.replica.part import Part, Tick
 from raftkv.replica.read_index import read_index_request
 from raftkv.replica.replica import Replica
-from raftkv.replica.request import INTERNAL, TOO_LONG_TO_WAIT, WAITER_BYTES_MAX, OwnResponder, Request, Submit
+from raftkv.replica.request import INTERNAL, NOBODY, TOO_LONG_TO_WAIT, WAITER_BYTES_MAX, Request, Submit
+from raftkv.sharding.scatter import StepResponder
 from raftkv.wire.resp_values import error_in, value_of
 
 REPEAT_MS: Final = 10
@@ -38,7 +37,7 @@ REPEAT_MS: Final = 10
 
 
 class _Client(msgspec.Struct, eq=False):
-    """since_ms: when its timeout has passed."""
+    """A blocked client whose timeout has passed. since_ms: when that happened."""
 
     ticket: int
     database: int
@@ -47,26 +46,10 @@ class _Client(msgspec.Struct, eq=False):
     since_ms: int
 
 
-class _Probing(OwnResponder):
-    readonly = True
-
-    def __init__(self, then: Callable[[Sequence[Reply]], None]) -> None:
-        self._then = then
-
-    def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        self._then(replies[start:stop])
-
-    def on_encoded(self, replies: Sequence[bytes]) -> None:
-        self._then([*map(Encoded, replies)])
-
-    def on_failed(self, error: Failure) -> None:
-        self._then([error])
-
-
 class WaitTimeouts(Part):
     def __init__(self, replica: Replica, route: Submit) -> None:
         """`route`: submits a request to the shards that have its keys."""
-        super().__init__(replica.group)
+        super().__init__(replica.replica_context)
         self._replica = replica
         self._route = route
         self.clients: dict[int, _Client] = {}
@@ -81,7 +64,7 @@ class WaitTimeouts(Part):
     def begin(self, ticket: int, database: int, command: list[bytes], then: Callable[[Error | None], None]) -> None:
         """The timeout of a waiting client has passed. Unless `cancel` comes first, `then` is called when it has to stop
         waiting, with its error, or with None if it may get null."""
-        client = self.clients[ticket] = _Client(ticket, database, command, then, self.group.node.now_ms)
+        client = self.clients[ticket] = _Client(ticket, database, command, then, self.replica_context.node.now_ms)
         self._read(client)
 
     def cancel(self, ticket: int) -> None:
@@ -97,7 +80,7 @@ class WaitTimeouts(Part):
 
     def _read(self, client: _Client) -> None:
         command = inside_once(client.command) if is_once(client.command) else client.command
-        wait = wait_of(command) if self._replica.machine_view.can_have_groups else None
+        wait = wait_of(command) if self._replica.machine_info.can_have_groups else None
         if wait is None:
             on_index, on_failure = partial(self._on_read_index, client), partial(self._end, client)
             return self._replica.submit(read_index_request(on_index, on_failure, readonly=True))
@@ -106,16 +89,12 @@ class WaitTimeouts(Part):
         if size_bytes > WAITER_BYTES_MAX:  # each probe repeats the name of a consumer group
             return self._end(client, TOO_LONG_TO_WAIT)
         databases = dict.fromkeys(range(len(probes)), client.database) if client.database else IN_DATABASE_0
-        responder = _Probing(partial(self._on_probed, client, command, probes))
-        return self._route(Request(READ, probes, databases, size_bytes, responder, INTERNAL))
+        request = Request(READ, probes, databases, size_bytes, NOBODY, INTERNAL)
+        request.responder = StepResponder(request, partial(self._on_probed, client, command), readonly=True)
+        return self._route(request)
 
-    def _on_probed(
-        self, client: _Client, command: list[bytes], probes: list[list[bytes]], replies: Sequence[Reply]
-    ) -> None:
-        """A member of 0.16.0 does not know this read. That error alone counts as an empty queue."""
-        errors = zip(map(error_in, replies), probes, strict=False)
-        error = next((error for error, probe in errors if error and error != unknown_command(probe)), None)
-        if error is not None:
+    def _on_probed(self, client: _Client, command: list[bytes], replies: Sequence[Reply]) -> None:
+        if (error := next(filter(None, map(error_in, replies)), None)) is not None:
             self._end(client, error)
         elif any(value_of(reply) == 1 for reply in replies):
             self._repeat(client)
@@ -130,13 +109,13 @@ class WaitTimeouts(Part):
             self.wake()
 
     def _ask_state(self, client: _Client) -> None:
-        system_machine = self.group.state.system_machine
+        system_machine = self.replica_context.state.system_machine
         try:
             can_serve = system_machine.can_serve(system_machine.waiter(client.ticket, client.database, client.command))
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
-            self.group.report("can_serve", error)
+            self.replica_context.report("can_serve", error)
             can_serve = False  # as at the leader
         if can_serve:
             self._repeat(client)
@@ -145,7 +124,7 @@ class WaitTimeouts(Part):
 
     def _repeat(self, client: _Client) -> None:
         if client.ticket in self.clients:
-            self._due_ms[client] = self.group.node.now_ms + REPEAT_MS
+            self._due_ms[client] = self.replica_context.node.now_ms + REPEAT_MS
             self.wake()
 
     def poll(self) -> bool:
@@ -153,7 +132,7 @@ class WaitTimeouts(Part):
         return bool(self._behind or self._due_ms)
 
     def work(self) -> bool:
-        for client in [client for client, index in self._behind.items() if index <= self.group.state.applied]:
+        for client in [client for client, index in self._behind.items() if index <= self.replica_context.state.applied]:
             del self._behind[client]
             self._ask_state(client)
         return False
@@ -161,7 +140,7 @@ class WaitTimeouts(Part):
     def on_tick(self, tick: Tick) -> None:
         """Reads in flight have the time limit of all requests."""
         for client in [client for client in (*self._behind, *self._due_ms) if client.since_ms < tick.timed_out_ms]:
-            self._end(client, self.group.named(NO_QUORUM))
+            self._end(client, self.replica_context.named(NO_QUORUM))
         for client in [client for client, due_ms in self._due_ms.items() if due_ms <= tick.now_ms]:
             del self._due_ms[client]
             self._read(client)

@@ -1,7 +1,5 @@
 """Hands each blocked client of this member to the group that has its keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -22,7 +20,7 @@ class _Unplaced(NamedTuple):
 
 
 class WaitingRouter:
-    """`begin` and `stop` are those of `WaitingClients`."""
+    """Routes blocked clients to their groups. `begin` and `stop` are those of `WaitingClients`."""
 
     def __init__(
         self, part: Part, ownership: Ownership, waiting_in: Callable[[int], WaitingClients], crossing: CrossShardWaits
@@ -63,11 +61,11 @@ class WaitingRouter:
         self._part.wake()
 
     def hurry(self) -> None:
-        now_ms = self._part.group.node.now_ms
+        now_ms = self._part.replica_context.node.now_ms
         self.unplaced = {ticket: client._replace(due_ms=now_ms) for ticket, client in self.unplaced.items()}
 
     def poll(self) -> None:
-        for ticket in self._due_by(self._part.group.node.now_ms):
+        for ticket in self._due_by(self._part.replica_context.node.now_ms):
             client = self.unplaced.pop(ticket)
             self.begin(ticket, client.database, client.command)
 
@@ -81,5 +79,5 @@ class WaitingRouter:
 
     def _end(self, ticket: int, refusal: Error | None) -> None:
         self.unplaced.pop(ticket, None)
-        self._part.group.events.append(WaitEnded(ticket, refusal))
+        self._part.replica_context.events.append(WaitEnded(ticket, refusal))
         self._part.wake()

@@ -18,8 +18,6 @@ A log may end with an unfinished write, which nobody has acknowledged. The next 
 the end of the log, that looks the same. Only the number at byte 40 tells the difference.
 """
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from typing import Final

@@ -20,8 +20,6 @@ archive, whose name ends with the next number. <history> is `SystemState.history
 because members of version 0.3.0 have to find the same folder.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import re
@@ -108,7 +106,7 @@ class Archive:
 
     @property
     def cluster_id(self) -> str:
-        """As the name of the folder says."""
+        """The cluster's id, as the name of the folder says."""
         return self.directory.rpartition("/")[2].rpartition("-")[0]
 
     def read_names(self) -> None:
@@ -196,7 +194,7 @@ class Archive:
         member: int,
         digests: dict[int, dict[str, int]] | None = None,
     ) -> ArchivedFile:
-        """`date_ms`: the date of the last entry."""
+        """Write consecutive entries into the archive as one compressed file. `date_ms`: the date of the last entry."""
         part = LogPart(FORMAT, entries, skipped, digests or {})
         data = zlib.compress(msgspec.msgpack.encode(part), level=1, wbits=_GZIP)
         name = f"{entries[0].index:016d}-{entries[-1].index:016d}-{date_ms}-{made_ms}-m{member}.log"
@@ -243,7 +241,10 @@ class Archive:
 
 
 def read_log(files: Files, file: ArchivedFile) -> LogPart:
-    """Raises StorageCorrupt if the file is damaged or missing. Other errors of the store say nothing about the file."""
+    """Read and check one log file of the archive.
+
+    Raises StorageCorrupt if the file is damaged or missing. Other errors of the store say nothing about the file.
+    """
     try:
         part = msgspec.msgpack.decode(zlib.decompress(files.read_whole(file.path), _GZIP), type=LogPart)
     except OSError as error:

@@ -4,8 +4,6 @@ A member creates the directory only at its first start with this setting. Then i
 directory on which disk the directory is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 from typing import Final, NoReturn

@@ -7,15 +7,14 @@ A member gives up after about a second: it reports the failure, and another memb
 minutes, because it would have to begin anew.
 """
 
-from __future__ import annotations
-
+import builtins
 import errno
 import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import obstore
 from obstore.store import S3Store
@@ -24,8 +23,6 @@ from raftkv.errors import InvalidRequest
 from raftkv.storage.files import PIECE_BYTES, Append, Files
 from raftkv.storage.s3_environment import S3Environment, read_environment
 from raftkv.storage.s3_errors import as_os_errors
-
-T = TypeVar("T")
 
 PARTS_MAX: Final = 9000
 """S3 takes a file in at most 10,000 parts. Encryption makes it a little larger."""
@@ -50,7 +47,7 @@ _reached: Final[set[tuple[str, S3Environment]]] = set()
 
 
 def bucket_of(address: str, wait: Callable[[float, OSError], None] | None) -> Bucket:
-    """Raises InvalidRequest."""
+    """Return the bucket of an s3:// address. Raises InvalidRequest."""
     if (found := _ADDRESS.fullmatch(address)) is None:
         raise InvalidRequest(
             "the address of a bucket is s3://BUCKET/PREFIX, without empty parts or dots as parts. Keys and the"
@@ -60,7 +57,7 @@ def bucket_of(address: str, wait: Callable[[float, OSError], None] | None) -> Bu
 
 
 class Bucket:
-    """wait: see `store_of`."""
+    """A `Store` in an S3 bucket. wait: see `store_of`."""
 
     def __init__(self, name: str, environment: S3Environment, wait: Callable[[float, OSError], None] | None) -> None:
         self._name, self._wait = name, wait
@@ -89,7 +86,7 @@ class Bucket:
     def _key(self, path: str) -> str:
         return path.removeprefix(f"s3://{self._name}").strip("/")
 
-    def _request(self, path: str, send: Callable[[str], T]) -> T:
+    def _request[T](self, path: str, send: Callable[[str], T]) -> T:
         """Call `send` with the key of `path`. It must be idempotent."""
         pauses = iter(BACKOFF_S)
         while True:
@@ -110,7 +107,7 @@ class Bucket:
             return self._server in _reached  # otherwise the address is probably wrong
         return error.errno == errno.EAGAIN
 
-    def list(self, folder: str, *, is_flat: bool = False) -> list[str]:
+    def list(self, folder: str, *, is_flat: bool = False) -> builtins.list[str]:
         def names(prefix: str) -> list[str]:
             if is_flat:
                 keys = [each["path"] for page in self._s3.list(prefix, chunk_size=LISTED_TOGETHER) for each in page]

@@ -7,8 +7,6 @@ its entry unchecked.
 The file DIGESTS_VOID has the index from which the next start discards the records.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib
@@ -53,7 +51,10 @@ _decode: Final = msgspec.msgpack.Decoder(DigestRecord).decode
 
 
 class DigestLog:
-    """Without a `directory`, the records are kept in memory. Opening and reading change no file."""
+    """Stores the change digests of entries.
+
+    Without a `directory`, the records are kept in memory. Opening and reading change no file.
+    """
 
     def __init__(self, files: Files | None = None, directory: str | None = None) -> None:
         self._files, self._directory = files or Files(), directory

@@ -13,8 +13,6 @@ A crash between 1 and 2 is harmless. In the first case the newest number in IDEN
 In the second case the next start removes the segments.
 """
 
-from __future__ import annotations
-
 import os
 from zlib import crc32
 
@@ -128,7 +126,7 @@ def unknown_version(version: int) -> str:
 
 
 def check_owner(path: str, found: Owner, expected: Owner) -> None:
-    """Raises StorageCorrupt if the file `path` belongs to another cluster, member or machine."""
+    """Raise StorageCorrupt if the file `path` belongs to another cluster, member or machine."""
     for field, name in (("cluster_id", "cluster"), ("member_id", "member"), ("machine", "machine")):
         is_, wanted = getattr(found, field), getattr(expected, field)
         if is_ != wanted:

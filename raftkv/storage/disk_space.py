@@ -4,8 +4,6 @@ A part of the space is a reserve. While only the reserve is left, the member tak
 entries that are already in flight, and those that the cluster needs to go on, still find space.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

@@ -3,8 +3,6 @@
 Writers need only public keys. The format hides the data and reveals damage, but does not prove who wrote a file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
@@ -42,7 +40,7 @@ def public_keys(text: str) -> list[Key]:
         try:
             with panics_contained("pyrage"):
                 keys.append(library.x25519.Recipient.from_str(word))
-        except (library.RecipientError, LibraryPanic, UnicodeError):
+        except library.RecipientError, LibraryPanic, UnicodeError:
             if _OTHER_PUBLIC_KEY.match(word):
                 raise InvalidRequest(
                     f"key {len(keys) + 1} is {_UNSUPPORTED}. Make a key with plain `age-keygen`"
@@ -62,7 +60,7 @@ def secret_keys(path: str) -> list[Key]:
         if words:
             with panics_contained("pyrage"):
                 return [library.x25519.Identity.from_str(word.decode()) for word in words]
-    except (library.IdentityError, LibraryPanic):
+    except library.IdentityError, LibraryPanic:
         raise InvalidRequest(f"a key in {path} is damaged. Take another copy of this file") from None
     if _OTHER_SECRET_KEY.search(text):
         raise InvalidRequest(f"{path} has {_UNSUPPORTED}. Decrypt the backup with `age -d` first")

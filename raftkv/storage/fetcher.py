@@ -1,7 +1,5 @@
 """Reads backups and archived files for the command line, wherever they are, and whether they are encrypted or not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain
 

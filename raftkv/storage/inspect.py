@@ -3,8 +3,6 @@
 On the directory of a running member, the last batch may be half written. It then looks like a torn tail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -12,7 +10,7 @@ from typing import Any
 import msgspec
 
 from raftkv.errors import InvalidRequest
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch
 from raftkv.raft.messages import Entry, EntryKind
 from raftkv.raft.state import FORGOTTEN
 from raftkv.storage.files import Files

@@ -18,8 +18,7 @@ the snapshot, then writes the snapshot position to the log.
 `tests/storage/test_conformance.py` and `tests/storage/test_snapshots.py` run the same tests on every store.
 """
 
-from __future__ import annotations
-
+import builtins
 from collections.abc import Container, Iterator, Sequence
 from typing import Protocol
 
@@ -129,7 +128,7 @@ def check_snapshot_position(new: LogPosition, old: LogPosition) -> None:
 class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True):
     """Describes a snapshot: the state after the entry (`index`, `term`). All members store the same values.
 
-    time_ms, date_ms, date_lag_ms, moment_us: the times of that entry (`machine.interface.Batch`).
+    time_ms, date_ms, date_lag_ms, moment_us: the times of that entry (`machine.batch.Batch`).
     membership: the members as of that entry, encoded by `raft/membership.py`.
     machine, machine_version, cluster_id: only members of this cluster, whose state machine has this name and knows this
         version, can use the snapshot.
@@ -253,7 +252,7 @@ class SnapshotStore(Protocol):
     One thread calls `list`, `is_deleted` and `open`. Another thread may call all other methods at the same time.
     """
 
-    def list(self) -> list[SnapshotInfo]:
+    def list(self) -> builtins.list[SnapshotInfo]:
         """Return the complete snapshots, newest first. Does not touch the disk."""
 
     def is_deleted(self, info: SnapshotInfo) -> bool:  # noqa: ARG002

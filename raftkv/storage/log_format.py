@@ -23,8 +23,6 @@ But a sector may also have zeros because a value has them. `zero_sectors` in the
 that an entry is read without its batch.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from struct import Struct, pack, unpack_from
@@ -92,7 +90,9 @@ class Segment(msgspec.Struct):
 
 
 class SegmentHeader(msgspec.Struct, frozen=True, array_like=True):
-    """number: the number of the segment, from 1 on.
+    """Says whose log a segment file belongs to, and where in that log.
+
+    number: the number of the segment, from 1 on.
     first_batch: the sequence number of its first batch. It also tells where the segment before must end.
     """
 
@@ -102,7 +102,10 @@ class SegmentHeader(msgspec.Struct, frozen=True, array_like=True):
 
 
 def encode_segment_header(header: SegmentHeader) -> bytes:
-    """Raises BrokenInvariant if the names of the cluster and the machine are too long."""
+    """Return a segment's header as a block of fixed size, with a checksum.
+
+    Raises BrokenInvariant if the names of the cluster and the machine are too long.
+    """
     body = _encode(header)
     room = SEGMENT_HEADER_BYTES - _SEGMENT.size - 4
     if len(body) > room:

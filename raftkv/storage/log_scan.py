@@ -20,8 +20,6 @@ A disk writes a sector of 512 bytes as a whole or not at all. (This module relie
 sectors that still read as zeros, and all its other sectors are right. Anything else is damage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

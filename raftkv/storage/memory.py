@@ -5,8 +5,7 @@ snapshots, only the finished ones survive. The snapshot store behaves as `snapsh
 file differ, and it does not check the cluster and the state machine.
 """
 
-from __future__ import annotations
-
+import builtins
 import errno
 from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import groupby
@@ -66,7 +65,7 @@ class MemoryLogStore(LogStore):
             self._hard_state = write.hard_state or self._hard_state
 
     def read(self, first: int, last: int, bytes_max: int) -> list[Entry]:
-        """See `LogStore`. Only the data of the entries counts for `bytes_max`."""
+        """Implement `LogStore.read`. Only the data of the entries counts for `bytes_max`."""
         (snapshot_position, _), entries = self._log
         check_range(first, last, snapshot_position, snapshot_position + len(entries))
         found: list[Entry] = []
@@ -91,7 +90,7 @@ def _entries_behind(new: LogPosition, old: LogPosition, entries: list[Entry]) ->
 
 
 def _check_entries(entries: Sequence[Entry], snapshot_position: int, last: int) -> None:
-    """Raises BrokenInvariant unless `entries` are consecutive and fit after the log."""
+    """Raise BrokenInvariant unless `entries` are consecutive and fit after the log."""
     if not entries:
         return
     first = entries[0].index
@@ -113,7 +112,7 @@ class MemorySnapshotStore(SnapshotStore):
         self.fails_next: OSError | StorageCorrupt | None = None
         """The next `create`, `receive`, `write` or `finish` raises this error, once."""
 
-    def list(self) -> list[SnapshotInfo]:
+    def list(self) -> builtins.list[SnapshotInfo]:
         return sorted(self.files, key=lambda info: (info.meta.index, info.meta.term), reverse=True)
 
     def raise_error_if_set(self) -> None:
@@ -163,7 +162,7 @@ class _Unfinished:
             raise OSError(errno.EBADF, "this snapshot was finished or given up before")
         try:
             self._store.raise_error_if_set()
-        except (OSError, StorageCorrupt):
+        except OSError, StorageCorrupt:
             self._ended = True
             raise
 

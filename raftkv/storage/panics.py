@@ -3,8 +3,6 @@
 A panic reaches Python as a `PanicException`. That is no `Exception`, so it would pass every handler and end the member.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ obstore reads them, too, but validates few: it panics at the first request if a 
 header. The configuration that is made here overrides what it has read. Errors never quote a value, which may be secret.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping
@@ -54,7 +52,10 @@ _AMAZON: Final = re.compile(r"https?://[\w.-]+\.amazonaws\.com(?:\.cn)?(?:[:/].*
 
 
 class S3Environment(NamedTuple):
-    """options: the configuration of obstore's `S3Store`, as pairs. ca_bundle: a file with further CA certificates."""
+    """The S3 configuration that the environment gives.
+
+    options: the configuration of obstore's `S3Store`, as pairs. ca_bundle: a file with further CA certificates.
+    """
 
     options: tuple[tuple[str, str], ...]
     allows_http: bool
@@ -82,7 +83,7 @@ def read_environment(variables: Mapping[str, str]) -> S3Environment:
 
 
 def _value_of(option: str, variables: Mapping[str, str]) -> str | None:
-    """None: none of the option's variables is set."""
+    """Return the value of an option from its environment variables. None: none of the option's variables is set."""
     names = [name for name in _ALIASES.get(option, [f"AWS_{option.upper()}"]) if name in variables]
     for name in names:
         if value := variables[name].strip():

@@ -9,8 +9,6 @@ what a retry can achieve:
     EIO         the same request will fail again
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Iterator

@@ -11,8 +11,6 @@ The page cache is asked to forget each file before and after the check. Before, 
 and not what the disk has made of it. After, because the file would push out pages that others need.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 
@@ -35,8 +33,11 @@ TAKE_ANOTHER = "take a new snapshot with BGSAVE, then remove this file"
 def check_log(
     files: Files, segments: Iterable[Segment], is_needed: Callable[[int], bool] = lambda _number: False
 ) -> Iterator[int]:
-    """Raises StorageCorrupt at the first batch that is damaged, missing, or cannot be read. `is_needed` tells a lost
-    segment from a compacted one."""
+    """Read the segments again, and verify their batches.
+
+    Raises StorageCorrupt at the first batch that is damaged, missing, or cannot be read. `is_needed` tells a lost
+    segment from a compacted one.
+    """
     for segment in segments:
         try:
             fd = files.open_read(segment.path)

@@ -14,8 +14,6 @@ has a fixed size and contains the size of the file, so a look at the end shows w
 snapshot store checks only that. `SnapshotFile.slices` checks everything.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from struct import Struct
@@ -136,7 +134,7 @@ class SnapshotFile(SnapshotReader):
             pass
 
     def check_end(self) -> None:
-        """Raises StorageCorrupt if the file is too short or too long. Reads only the end frame."""
+        """Raise StorageCorrupt if the file is too short or too long. Reads only the end frame."""
         offset = max(0, self.size_bytes - _END_FRAME_BYTES)
         found = self.read(offset, _END_FRAME_BYTES)
         if len(found) == _END_FRAME_BYTES:

@@ -18,8 +18,7 @@ Opening the store checks only the beginning and the end of each file (`snapshot_
 the snapshot is read.
 """
 
-from __future__ import annotations
-
+import builtins
 import contextlib
 import errno
 import itertools
@@ -109,7 +108,7 @@ class SnapshotFiles(SnapshotStore):
 
     # ---- for the event loop, at any time
 
-    def list(self) -> list[SnapshotInfo]:
+    def list(self) -> builtins.list[SnapshotInfo]:
         return [*self._infos]
 
     def is_deleted(self, info: SnapshotInfo) -> bool:
@@ -153,7 +152,7 @@ class SnapshotFiles(SnapshotStore):
         return f"{self.directory}/{index:016d}-{term:08d}.snap"
 
     def check_meta(self, file: SnapshotFile, path: str) -> None:
-        """Raises StorageCorrupt if `file` is not what `path` names, or is from another cluster or state machine."""
+        """Raise StorageCorrupt if `file` is not what `path` names, or is from another cluster or state machine."""
         meta = file.meta
         check_owner(file.path, Owner(meta.cluster_id, 0, meta.machine), self._owner)
         if self.path((meta.index, meta.term)) != path:

@@ -8,8 +8,6 @@ A spare file has a name that ends in ".tmp" until it becomes a segment. Files wi
 is opened.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -4,8 +4,7 @@ A path is a whole address, such as /mnt/backups/monday or s3://bucket/monday. Al
 OSError, and FileNotFoundError for a missing file.
 """
 
-from __future__ import annotations
-
+import builtins
 import errno
 import os.path
 import re
@@ -25,7 +24,7 @@ WaitToRetry = Callable[[float, OSError], None]
 
 
 class Store(Protocol):
-    def list(self, folder: str, *, is_flat: bool = False) -> list[str]:
+    def list(self, folder: str, *, is_flat: bool = False) -> builtins.list[str]:
         """Return the sorted names of the files and folders in a folder. Empty if it does not exist.
 
         is_flat: it has no folders, but perhaps very many files."""
@@ -50,7 +49,7 @@ class Directory:
     def __init__(self, files: Files) -> None:
         self._files = files
 
-    def list(self, folder: str, *, is_flat: bool = False) -> list[str]:  # noqa: ARG002
+    def list(self, folder: str, *, is_flat: bool = False) -> builtins.list[str]:  # noqa: ARG002
         return self._files.list(folder)
 
     def size(self, path: str) -> int:

@@ -4,8 +4,6 @@ If anything fails, the file is removed and takes no more data. Nothing is retrie
 what is on disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os.path

@@ -27,8 +27,6 @@ segments before the first entry after the snapshot are no longer needed. Another
 after IDENTITY says so.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from copy import copy
@@ -267,8 +265,9 @@ class Wal(LogStore):
     # ---- append
 
     def append(self, writes: Sequence[Write]) -> None:
-        """See `LogStore`. All writes up to the next one with a snapshot position are one batch, with one sync: after a
-        crash, all of them are there or none. StorageFull and BrokenInvariant leave nothing of their batch."""
+        """Append `writes`, as `LogStore` specifies. All writes up to the next one with a snapshot position are one
+        batch, with one sync: after a crash, all of them are there or none. StorageFull and BrokenInvariant leave
+        nothing of their batch."""
         if self._unusable is not None:
             raise StorageFailed(self._unusable)
         first = 0
@@ -499,7 +498,7 @@ class Wal(LogStore):
     # ---- close
 
     def close(self) -> None:
-        """See `LogStore`. Nothing is lost without this call."""
+        """Close the files, and release the directory's lock. Nothing is lost without this call."""
         self._unusable = self._unusable or "the log is closed"
         self._spare_files.close()
         self._join_remover()

@@ -1,7 +1,5 @@
 """A real cluster for tests. Each member runs in a thread, so the test may be synchronous or use any event loop."""
 
-from __future__ import annotations
-
 import secrets
 import tempfile
 import time
@@ -10,6 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, Self
 
+from raftkv.addresses import split_address
 from raftkv.client.sync import SyncClient, connect_sync
 from raftkv.client.trio_thread import TrioThread, blocking_on
 from raftkv.errors import NoLeaderFound, ServerStopped
@@ -17,7 +16,6 @@ from raftkv.machine.interface import StateMachine
 from raftkv.redis.extensions.extension import Extension
 from raftkv.server.embed import THREAD_NAME, local_members, open_server
 from raftkv.server.handle import EmbeddedServer, stopped_error
-from raftkv.settings import split_address
 
 WAIT_S_MAX: Final = 60
 POLL_S: Final = 0.01

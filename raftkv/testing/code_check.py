@@ -1,7 +1,5 @@
 """``raftkv check-code`` for tests."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 

@@ -23,6 +23,7 @@ The suite generates a random log from the machine's command table, and replays i
 these rules:
 
   callbacks have the right form            `snapshot` yields bytes and has a `restore`; no callback returns the state
+  data stays in fields                     a write of a `Machine` has changed data that no snapshot holds
   nothing from outside                     a handler used a clock, randomness, a file, the network or the like
   the same log gives the same              two machines in this process
   a fresh process does the same            another process, with other hash seeds, time zone, environment and clocks
@@ -41,13 +42,12 @@ these rules:
   one reply for each command, replies are encodable
 
 The contract itself is described in `raftkv.machine.interface`. For a machine that is declared with `raftkv.Machine`,
-raftkv itself takes care of snapshots, errors and replies. The log shows each exception of its methods once. The suite
-goes on, and fails at the end.
+raftkv itself takes care of snapshots, errors and replies. One instance executes its writes, which need not be
+deterministic. The others get only the outcomes, and must have the same state and give the same replies to reads. The
+log shows each exception of its methods once. The suite goes on, and fails at the end.
 
 The log is made in `conformance_log.py`, applied in `conformance_run.py`, and checked in `conformance_checks.py`.
 """
-
-from __future__ import annotations
 
 import importlib
 import logging
@@ -62,10 +62,11 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from raftkv.machine import declared
+from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
 from raftkv.redis.extensions.extension import Extension
-from raftkv.testing.conformance_checks import ConformanceChecks
+from raftkv.testing.conformance_checks import ConformanceChecks, OutcomeChecks
 from raftkv.testing.conformance_extensions import ExtensionFactory, require_successes, with_plausible_calls
 from raftkv.testing.conformance_log import CommandGenerator, make_log
 from raftkv.testing.conformance_run import ContractBroken, MachineFactory, new_machine
@@ -97,7 +98,7 @@ class _OncePerBug(logging.Filter):
 
     def filter(self, record: logging.LogRecord) -> bool:
         error = record.exc_info[1] if record.exc_info else None
-        if error is None:
+        if error is None or error.__traceback__ is None:
             return True
         where = traceback.extract_tb(error.__traceback__, limit=-1)[0]
         bug = (record.getMessage(), where.filename, where.lineno or 0)
@@ -143,7 +144,7 @@ def check(
         log = make_log(machine, seed, entries, commands)
         if isinstance(factory, ExtensionFactory):
             log = with_plausible_calls(log, machine, seed)
-        suite = ConformanceChecks(factory, log, seed)
+        suite = (ConformanceChecks if declared_machine(machine) is None else OutcomeChecks)(factory, log, seed)
         for each in track(suite.checks(strict=strict, processes=processes)):
             each()
         if once.first:

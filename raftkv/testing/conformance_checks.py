@@ -10,11 +10,8 @@ RANDOMKEY, KEYS, SCAN). Their specs have a tip "nondeterministic_output...". The
 restore, nor when reads were mixed in.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from functools import cached_property, partial
 from random import Random
 from typing import Any, Final
@@ -22,11 +19,11 @@ from typing import Any, Final
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import Unsupported
-from raftkv.machine.declared.machine import declared_machine, executor_of, next_deadline_ms
+from raftkv.machine.declared.machine import Machine, declared_machine, next_deadline_ms
 from raftkv.machine.digests import HASH_MODULUS
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.machine.return_values import definition_mistakes, snapshot_slices
-from raftkv.machine.strict import watch
+from raftkv.machine.strict import guarded, watch
 from raftkv.testing.conformance_log import Argv, LoggedCommands, make_reads, spec_of
 from raftkv.testing.conformance_run import (
     RIGHT_FORM,
@@ -41,11 +38,15 @@ from raftkv.testing.conformance_run import (
     call_without_result,
     call_write,
     check_replies,
+    execute_entry,
     must_not_raise,
     new_machine,
     outcome_of,
+    result_of_reads,
     right_form,
+    store_outcome,
 )
+from raftkv.testing.local_outcomes import LocalOutcomes
 
 SAMPLES: Final = 12
 """At how many entries a snapshot is restored. Each one costs two runs of the rest of the log."""
@@ -117,9 +118,7 @@ class ConformanceChecks:
             return apply_entry(machine, entry, index)
         whole = begin_entry(machine, entry, index)
         cut = [(whole.part(at, at + 1), [argv]) for at, argv in enumerate(entry.commands)]
-        replies = list(call_write(machine, *cut[0]))
-        with _timers_held(machine):
-            replies += [reply for part, commands in cut[1:] for reply in call_write(machine, part, commands)]
+        replies = [reply for part, commands in cut for reply in call_write(machine, part, commands)]
         return outcome_of(machine, replies, whole)
 
     def _errors_change_nothing(self) -> None:
@@ -133,8 +132,7 @@ class ConformanceChecks:
             call_write(machine, whole.part(0, 0), [])
             for at, argv in enumerate(entry.commands):
                 before = machine.state_hash()
-                with _timers_held(machine):
-                    [reply] = call_write(machine, whole.part(at, at + 1), [argv])
+                [reply] = call_write(machine, whole.part(at, at + 1), [argv])
                 if isinstance(reply, Error) and machine.state_hash() != before:
                     what = f"{argv} changed data and then failed with {reply.text!r}. Check before the first write"
                     raise ContractBroken("an error leaves the state as it was", index, what)
@@ -173,7 +171,7 @@ class ConformanceChecks:
 
     def _deadlines_pass(self, index: int) -> None:
         machine = self._machine_at(index)
-        log_time_ms = self.log[index - 1].time_ms
+        execute, log_time_ms = self._executing(machine), self.log[index - 1].time_ms
         stuck = 0
         for number in range(1, DEADLINES_MAX + 1):
             deadline_ms = _deadline_ms(machine, index)
@@ -182,12 +180,16 @@ class ConformanceChecks:
             before = machine.state_hash()
             log_time_ms = max(log_time_ms, deadline_ms)
             empty = LoggedCommands(log_time_ms, number, [], {}, version=self.log[index - 1].version)
-            apply_entry(machine, empty, index + number)
+            execute(empty, index + number)
             after_ms = _deadline_ms(machine, index)
             stuck = stuck + 1 if after_ms is not None and after_ms <= log_time_ms else 0
             if stuck and (stuck == DEADLINES_MAX or machine.state_hash() == before) and after_ms == deadline_ms:
                 what = f"an entry at {log_time_ms} ms leaves deadline_ms() at {after_ms}: reads would wait for ever"
                 raise ContractBroken("deadlines pass", index, what)
+
+    def _executing(self, machine: StateMachine) -> Callable[[LoggedCommands, int], object]:
+        """Return what applies an entry that is not in the log."""
+        return partial(apply_entry, machine)
 
     # ---- snapshots
 
@@ -281,15 +283,47 @@ def _deadline_ms(machine: StateMachine, index: int) -> int | None:
         return next_deadline_ms(machine)
 
 
-@contextmanager
-def _timers_held(machine: StateMachine) -> Iterator[None]:
-    """Timers fire at the start of an entry. One that a command sets for the present must not fire between its parts."""
+class OutcomeChecks(ConformanceChecks):
+    """The checks for a `Machine`. One instance executes the writes, and all others get only their outcomes."""
+
+    def checks(self, *, strict: bool, processes: int) -> list[Callable[[], None]]:
+        return [
+            self._definition,
+            self._reference,
+            *([self._watched] if strict else []),
+            self._twice_here,
+            *(partial(self._elsewhere, hash_seed) for hash_seed in range(1, processes + 1)),
+            self._reads_change_nothing,
+            *(partial(self._deadlines_pass, index) for index in self.samples),
+            self._snapshot_everywhere,
+            *(partial(self._snapshot_at, index) for index in self.samples),
+        ]
+
+    def _reference(self) -> None:
+        declared, log = _declared(self.machine), self.log
+        outcomes, self.log = LocalOutcomes(declared), []
+        for index, entry in enumerate(log, 1):
+            self.log.append(execute_entry(declared, outcomes, entry, index))
+            self.expected.append(result_of_reads(self.machine, entry, index))
+
+    def _watched(self) -> None:
+        """Every member runs the migrations and `__post_init__`."""
+        declared = _declared(new_machine(self.factory))
+        store = guarded(f"a migration or __post_init__ of {type(declared).__name__}", store_outcome)
+        for index, entry in enumerate(self.log, 1):
+            with must_not_raise("nothing from outside", index, "a follower"):
+                store(declared, entry, index)
+
+    def _elsewhere(self, hash_seed: int) -> None:
+        """A read may depend on the order of a set."""
+        outcomes = apply_log_in_new_process(self.factory, self.log, hash_seed)
+        self._compare("a fresh process does the same", outcomes, replies=False)
+
+    def _executing(self, machine: StateMachine) -> Callable[[LoggedCommands, int], object]:
+        return partial(execute_entry, _declared(machine), LocalOutcomes(_declared(machine)))
+
+
+def _declared(machine: StateMachine) -> Machine:
     declared = declared_machine(machine)
-    if declared is None:
-        yield
-        return
-    executor_of(declared).runs_on_time = False
-    try:
-        yield
-    finally:
-        executor_of(declared).runs_on_time = True
+    assert declared is not None
+    return declared

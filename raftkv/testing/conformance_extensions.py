@@ -4,8 +4,6 @@ With random arguments, a command would mostly find no key, or one of the wrong t
 built-in type filled, and tries each call on all of them. Fields, members and arguments come from the same few words.
 """
 
-from __future__ import annotations
-
 import pickle
 import pkgutil
 import sys

@@ -7,8 +7,6 @@ is malformed on purpose: an unknown name, no name, too few or too many arguments
 sometimes by minutes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from itertools import pairwise
 from random import Random
@@ -42,7 +40,8 @@ _STEPS_MS: Final = (0, 0, 1, 1, 7, 250, 6000, 200_000)
 
 class LoggedCommands(msgspec.Struct, frozen=True, array_like=True):
     """One entry of the log. The first entry has index 1. `members`: the entry is a change of the members, and has no
-    commands. `version`: see `Context.version`. `version_before`: that of the previous entry, if it may differ."""
+    commands. `version`: see `Context.version`. `version_before`: that of the previous entry, if it may differ.
+    `changes`: for a `Machine`, the encoded changes of its outcome, once one instance has executed the entry."""
 
     time_ms: int
     seed: int
@@ -51,6 +50,7 @@ class LoggedCommands(msgspec.Struct, frozen=True, array_like=True):
     members: list[int] | None = None
     version: int = 1
     version_before: int = 0
+    changes: list[bytes] | None = None
 
 
 def make_log(

@@ -5,8 +5,6 @@ ahead. So a machine that depends on any of these gives another result there. The
 which sends only its name. So it must be defined at the top level of a module that can be imported.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import pickle
@@ -20,15 +18,20 @@ import msgspec
 
 from raftkv.commands.replies import Error, Reply
 from raftkv.errors import InvalidRequest, NonDeterministic
+from raftkv.machine.declared.machine import Machine, declared_machine, executor_of
 from raftkv.machine.declared.migrations import run_migrations
-from raftkv.machine.interface import Context, StateMachine, as_state_machine
+from raftkv.machine.declared.snapshots import complete_state
+from raftkv.machine.interface import Context, ReadContext, StateMachine, as_state_machine
 from raftkv.machine.low_level import is_low_level
 from raftkv.machine.meter import Meter
+from raftkv.machine.outcomes.changes import ChangeCodec
 from raftkv.machine.pipelined_reads import execute_by_kind, is_read
 from raftkv.machine.return_values import WrongReturnValue, check_nothing_returned, checked_replies
+from raftkv.machine.strict import forbidden_call
 from raftkv.machine.undo import UndoNeeded
 from raftkv.testing.conformance_log import LoggedCommands
 from raftkv.testing.failure import RuleBroken
+from raftkv.testing.local_outcomes import LocalOutcomes
 from raftkv.wire.resp_encode import encode
 
 MachineFactory = Callable[[], StateMachine]
@@ -90,7 +93,7 @@ def context_of(entry: LoggedCommands, index: int, *, wants_replies: bool = True)
         term=1,
         time_ms=entry.time_ms,
         seed=entry.seed,
-        members=(1, 2, 3),
+        members=tuple(entry.members or (1, 2, 3)),
         databases=entry.databases,
         version=entry.version,
         wants_replies=wants_replies,
@@ -119,6 +122,8 @@ def begin_entry(machine: StateMachine, entry: LoggedCommands, index: int, *, wan
     if 0 < entry.version_before < entry.version:
         with must_not_raise("migrations succeed", index, f"the upgrade to version {entry.version}"):
             run_migrations(machine, context, entry.version_before, entry.version)
+        if (declared := declared_machine(machine)) is not None:
+            complete_state(declared, executor_of(declared))
     return context
 
 
@@ -165,15 +170,67 @@ def apply_entry(
     machine: StateMachine, entry: LoggedCommands, index: int, *, wants_replies: bool = True
 ) -> EntryOutcome:
     """Apply one entry and return its result."""
+    if (declared := declared_machine(machine)) is not None:
+        store_outcome(declared, entry, index)
+        return result_of_reads(machine, entry, index)
     context = begin_entry(machine, entry, index, wants_replies=wants_replies)
     replies: list[Reply] = []
     if entry.members is not None:
         call_system_write(machine, entry, context)
     else:
         replies = call_write(machine, context, entry.commands)
+    _log_exceptions(machine, context)
+    return outcome_of(machine, replies, context)
+
+
+def _log_exceptions(machine: StateMachine, context: Context) -> None:
     for name, error in context.exceptions:
         _log.error("%s: %r raised", type(machine).__name__, name, exc_info=error)
-    return outcome_of(machine, replies, context)
+
+
+def execute_entry(machine: Machine, outcomes: LocalOutcomes, entry: LoggedCommands, index: int) -> LoggedCommands:
+    """Execute an entry as a leader does, and return it with its changes."""
+    context = begin_entry(machine, entry, index)
+    with must_not_raise("every argv is answered", index, f"one of {entry.commands}"):
+        outcome = outcomes.apply(context, entry.commands, tells_members=entry.members is not None)
+    if outcomes.refusal is not None:
+        raise ContractBroken("data stays in fields", index, outcomes.refusal.text.removeprefix("ERR "))
+    _log_exceptions(machine, context)
+    groups = filter(None, (outcome.opening, *outcome.groups))
+    return msgspec.structs.replace(entry, changes=[bytes(each) for group in groups for each in group.encoded])
+
+
+def store_outcome(machine: Machine, entry: LoggedCommands, index: int) -> None:
+    """Apply a result of `execute_entry` as a follower does."""
+    assert entry.changes is not None
+    begin_entry(machine, entry, index)
+    codec = ChangeCodec(machine)
+    codec.begin(entry.time_ms, is_first=not machine.time_ms)
+    with must_not_raise("the same log gives the same", index, f"storing the changes of {entry.commands}"):
+        for each in entry.changes:
+            codec.store(codec.decoded(msgspec.Raw(each)))
+
+
+def result_of_reads(machine: StateMachine, entry: LoggedCommands, index: int) -> EntryOutcome:
+    """Run the reads of a `Machine`'s entry after its writes, which only one instance answers."""
+    context = ReadContext(entry.time_ms, index=index)
+    replies = [_comparable_read(machine, context, argv) if is_read(machine, argv) else "" for argv in entry.commands]
+    return EntryOutcome(replies, [], machine.state_hash(), [])
+
+
+def _comparable_read(machine: StateMachine, context: ReadContext, argv: list[bytes]) -> str:
+    """Execute a read, and return its reply as text.
+
+    Empty: the read uses a clock, randomness or the like, so it may give any reply.
+    """
+    calls: list[object] = []
+    profiler = sys.getprofile()
+    sys.setprofile(lambda *event: calls.append(forbidden_call(*event)))
+    try:
+        [reply] = machine.handle_read(context, [list(argv)])
+    finally:
+        sys.setprofile(profiler)
+    return "" if any(calls) else repr(encode(reply, resp3=True))
 
 
 def call_system_write(machine: StateMachine, entry: LoggedCommands, context: Context) -> None:

@@ -1,10 +1,11 @@
 """The error with which a simulation or a conformance check reports that a rule was broken."""
 
-from __future__ import annotations
-
 
 class RuleBroken(AssertionError):
-    """`rule`: name of the invariant or check. `what`: the values that contradict it."""
+    """A violated invariant, or a failed check.
+
+    `rule`: name of the invariant or check. `what`: the values that contradict it.
+    """
 
     def __init__(self, rule: str, what: str) -> None:
         super().__init__(f"{rule}: {what}")

@@ -1,7 +1,5 @@
 """A pytest plugin. Enable it with ``pytest_plugins = ["raftkv.testing.fixtures"]``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 

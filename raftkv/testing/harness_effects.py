@@ -1,7 +1,5 @@
 """The pending effects of a `Harness`. They run one at a time, by the rules of a member, but without backoff."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 from collections import deque
@@ -29,7 +27,8 @@ class HarnessEffects:
         self._pending.append((effect_id, with_own_arguments(effect), FailedAttempts()))
 
     def run(self, write: Callable[..., object], limit: int) -> int:
-        """See `Harness.run_effects`. `write` executes a command."""
+        """Run up to `limit` pending effects, and return how many (`Harness.run_effects`). `write` executes a
+        command."""
         for count in range(limit):
             if not self._pending:
                 return count

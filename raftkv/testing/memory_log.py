@@ -1,7 +1,5 @@
 """The log of a machine that runs without a member. It is kept only so that commands can be undone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.commands.replies import Reply

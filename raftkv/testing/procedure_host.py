@@ -1,7 +1,5 @@
 """Runs the procedures of extensions for `Harness`, as a client with all permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 

@@ -14,8 +14,6 @@ keep health checks out, and a healthy member would be restarted. Who may see or 
 While the member loads its data, a thread answers the health checks (`loading.py`).
 """
 
-from __future__ import annotations
-
 import abc
 import contextlib
 import pkgutil
@@ -28,11 +26,11 @@ import h11
 import msgspec
 import trio
 
+from raftkv.addresses import join_address
 from raftkv.forking import close_on_fork
 from raftkv.frontend.frontend import Frontend
 from raftkv.net.listeners import OUT_OF_RESOURCES, OUT_OF_RESOURCES_WAIT_S
 from raftkv.runtime import clock
-from raftkv.settings import join_address
 from raftkv.web.console import Console, Refusal
 from raftkv.web.metrics import metrics_of
 from raftkv.web.readiness import HEADER, Unready, why_unready
@@ -93,7 +91,7 @@ JSON: Final = "application/json"
 
 
 class Answer(msgspec.Struct):
-    """body: all of the answer, or its pieces."""
+    """An HTTP response. body: all of the answer, or its pieces."""
 
     status: int
     body: bytes | AsyncIterator[bytes]
@@ -171,7 +169,7 @@ class HttpServer(abc.ABC):
             try:
                 with place.scope:
                     await self._answer_all(stream, place, join_address(host, port))
-            except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, h11.LocalProtocolError):
+            except OSError, trio.BrokenResourceError, trio.ClosedResourceError, h11.LocalProtocolError:
                 pass  # the other side is gone
             except Exception as error:
                 if self._log.internal_errors.add("http"):

@@ -4,8 +4,6 @@ Most numbers are those of INFO, under names that say their unit. Each member tel
 followers comes from the leader alone. With several groups, each sample has the label `group`: this member's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -16,7 +14,7 @@ from raftkv.frontend.frontend import Frontend
 from raftkv.frontend.handlers.groups import present_move
 from raftkv.frontend.handlers.info import databases_of, fields_of
 from raftkv.machine.meter import EVENTS, Durations
-from raftkv.version import raftkv_version
+from raftkv.version import VERSION
 
 LIMITS_S: Final = (
     0.0001,
@@ -212,7 +210,7 @@ def _upgrade(frontend: Frontend) -> Iterator[Lines]:
 
 def _group(frontend: Frontend) -> Iterator[Lines]:
     status, others = frontend.replica.status(), peers(frontend)
-    about = {"version": raftkv_version(), "member": status.member_id, "cluster_id": frontend.cluster_id}
+    about = {"version": VERSION, "member": status.member_id, "cluster_id": frontend.cluster_id}
     yield _metric(
         "info", "gauge", "Always 1. The labels have the version, the member ID and the cluster ID", [(about, 1)]
     )

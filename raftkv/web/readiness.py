@@ -5,8 +5,6 @@ Many unready members still serve their clients, by themselves or through the lea
 connections would lose the jobs of pops in flight. So each reason is one to drain or one to close.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 

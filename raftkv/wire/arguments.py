@@ -1,7 +1,5 @@
 """Tools for programs that use hiredis to speak to a server: commands as bytes, and a mark for "no reply yet"."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -24,6 +22,6 @@ def _encode_argument(arg: Argument) -> bytes:
     return repr(arg).encode()
 
 
-NOTHING_YET: Final = object()
+NOTHING_YET: Final = sentinel("NOTHING_YET")
 """Give this to `hiredis.Reader` as `notEnoughData`. The reader then returns it while there is no whole reply. By
 default it returns False, which is also a RESP3 value."""

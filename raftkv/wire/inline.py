@@ -10,8 +10,6 @@ The rules are those of Redis:
 Each regular expression matches a whole piece of an argument, so the loop runs once for each piece, not for each byte.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

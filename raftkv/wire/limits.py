@@ -3,8 +3,6 @@
 The limits for clients are those of Redis, so a client that Redis accepts is accepted here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -14,8 +14,6 @@ makes the reply. So a nested reply is not copied once for each level. `_append_a
 frequent types, because a call of their writers would cost more than the encoding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import chain, islice
@@ -172,7 +170,7 @@ def encode_shares(replies: list[Reply], counts: list[int], resp3: bool) -> list[
 
 @has_compiled
 def encode_together(replies: Iterable[Reply], resp3: bool) -> bytes:
-    """Encode the replies one after the other. Raises HugeReply. Hot."""
+    """Encode the replies one after the other. Raises HugeReply."""
     out = ReplyBuffer(WEIGHT_MAX)
     _append_all(out, replies, resp3)
     return b"".join(out)

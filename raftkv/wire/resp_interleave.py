@@ -11,8 +11,6 @@ It takes about 400 ms to find the end of an element that has a million values. S
 piece is sent before the next one is made.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final
 

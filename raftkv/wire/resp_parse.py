@@ -33,8 +33,6 @@ The result does not depend on how the bytes are divided into feeds. There is one
 authentication, `parse` returns one command at a time, because AUTH changes the limits for the commands after it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import chain
 from typing import Final
@@ -250,7 +248,7 @@ class RequestParser:
         return self._parse_held(commands_max if self.authenticated else 1)
 
     def _parse_held(self, commands_max: int) -> list[list[bytes]]:
-        """`parse` for bytes or commands that are left of earlier calls."""
+        """Like `parse`, for bytes or commands that are left of earlier calls."""
         self._fresh = False
         if len(self._ready) < commands_max:
             self._fill(commands_max)

@@ -1,7 +1,5 @@
 """Questions about a reply that may be a value, or `Encoded` by another member."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import hiredis
@@ -43,7 +41,8 @@ def is_array(reply: Reply) -> bool:
 
 @has_compiled
 def value_of(reply: Reply) -> Any:
-    """For numbers, bulk strings, nulls, and arrays of these. Other types lose what tells them apart."""
+    """Decode a reply if it is encoded. This suits numbers, bulk strings, nulls, and arrays of these. Other types lose
+    what tells them apart."""
     if not isinstance(reply, Encoded):
         return reply
     reader = hiredis.Reader()

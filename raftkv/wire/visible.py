@@ -1,7 +1,5 @@
 """Text from the network, made safe to show to people."""
 
-from __future__ import annotations
-
 
 def visible(text: str) -> str:
     """Return `text` with codes such as ``\\x1b`` for the characters that cannot be seen, except line ends. Otherwise

@@ -8,8 +8,6 @@ its own choice, so these texts are compared by what they do: redis-server must d
 raftkv's text like the first one.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from random import Random

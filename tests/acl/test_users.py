@@ -1,7 +1,5 @@
 """The rules for users, and the decisions about their commands."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import msgspec

@@ -3,11 +3,9 @@
 With the option `--groups`, the data is in group 2, whose leader is killed, and applications use members of group 1.
 `--spread` is the same, but the database is spread over both groups. The tests with the mark `whole` then give way to
 those with the mark `spread`, which show how their libraries are refused.
-`--prefix` is like `--groups`, beside a spread prefix whose slots are moving when the leader is killed.
+`--prefix` is like `--groups`, beside a sharded prefix whose slots are moving when the leader is killed.
 `--backlog` runs test_backlogs.py instead of the other tests, and can be combined with these options.
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from typing import Any

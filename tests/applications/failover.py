@@ -1,7 +1,5 @@
 """One failover in the middle of a job, and the account of the job."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections import Counter

@@ -1,7 +1,5 @@
 """A sharded cache beside the keys of an application, whose slots move while a leader is killed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The benchmark's loads work with the tested versions of their libraries."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Caches: what was written is there, and nothing old remains, although the leader dies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

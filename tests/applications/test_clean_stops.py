@@ -4,8 +4,6 @@ Each worker pushes its jobs first, and writes the numbers of the finished ones i
 It works slowly during the stops, so that its backlog lasts.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

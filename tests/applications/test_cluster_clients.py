@@ -1,7 +1,5 @@
 """Cluster clients send some commands to every node, and merge the replies. They get the same as from Redis Cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

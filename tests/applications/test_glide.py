@@ -1,7 +1,5 @@
 """Valkey GLIDE checks the role of its server. A load balancer, such as the chart's Service, picks any member."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import cycle, islice
 

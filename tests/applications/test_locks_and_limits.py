@@ -1,7 +1,5 @@
 """Locks and rate limits, while the leader dies: one client has the lock, and no call too many passes."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

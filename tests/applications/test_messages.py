@@ -1,7 +1,5 @@
 """Messages: everything that was sent arrives, although the leader dies."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -4,8 +4,6 @@ The scripts in node/ do the jobs, and keep the accounts. The application is conn
 that dies. `-s` shows the accounts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

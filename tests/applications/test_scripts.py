@@ -4,10 +4,7 @@ The scripts are found in the files of the installed packages. They are called wi
 an error. Its text must be the same, too.
 """
 
-from __future__ import annotations
-
 import ast
-import gc
 import re
 import sysconfig
 from collections.abc import Iterator
@@ -54,9 +51,6 @@ def scripts_of(package: str) -> Iterator[bytes]:
     folder = Path(sysconfig.get_path("purelib")) / package
     for path in sorted(folder.rglob("*.lua")):
         yield path.read_bytes()
-    # In Python 3.11, `ast.parse` fails if the collector runs a finalizer that calls it, too. The lost asyncio tasks of
-    # earlier tests have such finalizers: they log a traceback.
-    gc.collect()
     for path in sorted(folder.rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_bytes())):
             if (

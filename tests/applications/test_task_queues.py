@@ -4,8 +4,6 @@ The worker runs in a process of its own, and writes the numbers of the tasks int
 on raftkv.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """A thread that speaks just enough RESP3 to be asked by ``raftkv status`` and the other commands that ask members."""
 
-from __future__ import annotations
-
 import socketserver
 import threading
 from collections import deque

@@ -13,7 +13,7 @@ from raftkv.cli.past import state_at
 from raftkv.cli.source import Source
 from raftkv.errors import InvalidRequest, NotDone, StorageCorrupt
 from raftkv.import_export.carrier import Carrier
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch
 from raftkv.machine.internal_commands import add_libraries_command
 from raftkv.machine.meter import Meter
 from raftkv.raft.membership import Membership

@@ -1,7 +1,5 @@
 """``raftkv backup`` and ``raftkv restore``: copied from a fake member, which holds a real snapshot's bytes."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What ``raftkv spread`` learns from MONITOR. The lines come from a real front end."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest
@@ -18,11 +16,11 @@ from raftkv.cli.commands_in_use import (
     Resharding,
 )
 from raftkv.commands.replies import OK, Error
-from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.commands.slots import SHARDED, DatabaseOwner
 from tests.support.cluster import Cluster
 
 WHOLE = DatabaseOwner(1, 0)
-HALVES = DatabaseOwner(SPREAD, 1, ((8192, 1), (8192, 2)))
+HALVES = DatabaseOwner(SHARDED, 1, ((8192, 1), (8192, 2)))
 ONCE = [b"RAFT.ONCE", b"1", b"1"]
 
 
@@ -147,7 +145,7 @@ def test_memory_is_bounded(monkeypatch):
     ],
 )
 def test_a_script_is_named_if_it_may_leave_its_whole_prefix(cluster, args, is_named):
-    owner = DatabaseOwner(SPREAD, 1, ((16384, 1),), ((b"cache:", HALVES.runs), (b"queue:", ((16384, 2),))))
+    owner = DatabaseOwner(SHARDED, 1, ((16384, 1),), ((b"cache:", HALVES.runs), (b"queue:", ((16384, 2),))))
     assert bool(reader_of(cluster, f"EVAL return {args}", owner=owner).findings.found) == is_named
 
 
@@ -169,7 +167,7 @@ def test_commands_that_would_span_shards_are_counted(cluster, commands, count, e
 
 
 def test_commands_that_already_span_shards_are_not_counted(cluster):
-    after = DatabaseOwner(SPREAD, 2, HALVES.runs, ((b"queue:", ((16384, 2),)),))
+    after = DatabaseOwner(SHARDED, 2, HALVES.runs, ((b"queue:", ((16384, 2),)),))
     findings = reader_of(cluster, "MGET a b", "MGET b queue:{b}", before=HALVES, owner=after).findings
     assert (findings.spanning.count, findings.spanning.example) == (1, "MGET b queue:{b}")
 

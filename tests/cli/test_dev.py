@@ -4,8 +4,6 @@ The processes here are small scripts that behave like members (or do not); the r
 tests/integration.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import json
@@ -364,7 +362,7 @@ async def test_members_do_not_outlive_a_killed_parent(tmp_path: Path) -> None:
 def is_running(pid: int) -> bool:
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
     return state != "Z"  # dead, and its new parent has not asked yet
 

@@ -1,7 +1,5 @@
 """The development loop, with real members: ``raftkv dev --reload --temp``."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

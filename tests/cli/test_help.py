@@ -1,7 +1,5 @@
 """`raftkv help`: from the command table, for Redis's commands and one's own."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.cli.commands import app

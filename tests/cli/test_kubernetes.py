@@ -1,8 +1,6 @@
 """When a pod begins a cluster, and when it may stop. The API server and the other pods are stand-ins here;
 `make test-kubernetes` has real ones."""
 
-from __future__ import annotations
-
 import base64
 import os
 import ssl

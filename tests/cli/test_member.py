@@ -1,7 +1,5 @@
 """``raftkv member`` and ``raftkv transfer`` against members that do it, refuse, are late, move, or go away."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable

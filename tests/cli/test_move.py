@@ -3,8 +3,6 @@
 tests/integration/test_move_commands.py has real members.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import deque
@@ -74,7 +72,7 @@ class Cluster:
                     {"db": db, "ranges": [*map(list, owner.slots_of(group, prefix))], "prefix": prefix}
                     for db, owner in self.owners.items()
                     for prefix in owner.runs_by_prefix
-                    if owner.is_spread and owner.slots_of(group, prefix)
+                    if owner.is_sharded and owner.slots_of(group, prefix)
                 ],
                 "members": [
                     {"id": each, "client_address": self.addresses[each], "connected": 1}
@@ -192,7 +190,7 @@ def test_without_a_terminal_a_slower_placement_gets_a_warning_and_goes_on(cluste
     sees_spanning(monkeypatch, 6)
     said = cluster.run(line, watch_s=1)
     assert "\nwarning: 6% of the commands would span shards, such as MGET a b\n" in said
-    assert cluster.owners[0].is_spread
+    assert cluster.owners[0].is_sharded
     [better] = re.findall(r"^  raftkv (.*) --at", said, re.MULTILINE)
     assert cluster.run(better, watch_s=1) == "database 0 is in shard 3\n"
 
@@ -202,7 +200,7 @@ def test_nobody_is_asked_about_few_commands_or_with_yes(cluster, monkeypatch):
     for database, percent, flag in ((0, 5, ""), (1, 6, "--yes")):
         sees_spanning(monkeypatch, percent)
         assert ("warning:" in cluster.run(f"spread --db {database} {flag}", watch_s=1)) == bool(flag)
-        assert cluster.owners[database].is_spread
+        assert cluster.owners[database].is_sharded
 
 
 def test_status_warns_of_an_old_lock_that_a_leader_has(cluster):

@@ -1,7 +1,5 @@
 """`raftkv password`: what it leaves for the member, and what it says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

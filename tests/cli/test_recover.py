@@ -1,7 +1,5 @@
 """``raftkv recover`` asks, warns, does nothing without a yes, and leaves a record."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """`raftkv secret`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """``raftkv serve`` before the member runs."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

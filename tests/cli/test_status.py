@@ -1,7 +1,5 @@
 """``raftkv status`` against members that are there, absent, silent, protected or talking nonsense."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,7 +1,5 @@
 """A false server cannot command the terminal of an operator."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``raftkv wal`` on logs that are sound, damaged or not there."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

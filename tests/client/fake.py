@@ -1,7 +1,5 @@
 """A cluster of members that say what a test has written down, on loopback, in the test's own trio run."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any
@@ -108,7 +106,7 @@ class FakeMember:
     async def _received(self, stream: trio.SocketStream) -> bytes:
         try:
             return bytes(await stream.receive_some(65536))
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return b""
 
     def _reply(self, argv: list[bytes]) -> Any:

@@ -1,7 +1,5 @@
 """Blocking commands through the client library."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,11 +8,11 @@ import trio
 
 import raftkv
 from examples.jobs import Jobs
+from raftkv.addresses import split_address
 from raftkv.client import client as client_module
 from raftkv.client.session import NUMBERS_MAX
 from raftkv.commands.replies import Error
 from raftkv.errors import OutcomeUnknown
-from raftkv.settings import split_address
 from raftkv.testing import EmbeddedCluster
 from tests.client.fake import CLOSE, SILENCE, FakeCluster, in_turn
 from tests.integration.cluster import Client

@@ -1,7 +1,5 @@
 """The client against members that say anything: what is asked again, and what is certain afterwards."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One connection: each caller gets the replies to its own requests, however they are mixed and cut on their way."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Clients and embedded members in a program that exits or forks while they are open."""
 
-from __future__ import annotations
-
 import select
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What is certain after each kind of reply, and after none. Also the blocking connection of the command line."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Which slots ``raftkv move`` and ``raftkv spread`` give to which group."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The synchronous client: how it is kept and closed, and what a signal does to it."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import signal

@@ -1,7 +1,5 @@
 """The data files that document the built-in commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

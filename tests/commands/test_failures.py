@@ -50,7 +50,8 @@ def test_a_part_of_a_message_is_no_failure() -> None:
 
 @pytest.mark.long
 def test_no_other_file_makes_or_parses_such_a_message() -> None:
-    """A client would take it for the error of a command, and not retry."""
+    """A client would take it for the error of a command, and not retry. The TRYAGAIN of an expired search index is such
+    an error: a session keeps it as the command's reply, so only a new command can succeed."""
     found = {
         path.name
         for path in Path(raftkv.__file__).parent.rglob("*.py")
@@ -58,7 +59,7 @@ def test_no_other_file_makes_or_parses_such_a_message() -> None:
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and repr(node.value).lstrip("b'\"-").startswith(UNAVAILABLE)
     }
-    assert found == {"failures.py"}
+    assert found == {"failures.py", "catalog.py"}
 
 
 def open_member(machine, tmp_path):

@@ -1,7 +1,5 @@
 """`Share` and `DatabaseOwner` against sets and dicts of keys."""
 
-from __future__ import annotations
-
 import operator
 from hashlib import sha256
 from itertools import pairwise
@@ -11,9 +9,9 @@ import pytest
 
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.shares import FULL_SHARE, Share
-from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.commands.slots import SHARDED, DatabaseOwner
 from raftkv.sharding.state import _encoded
-from raftkv.sharding.table import GroupTable, Move, MoveEnd, share_digest
+from raftkv.sharding.table import GroupTable, Move, MoveEnd, slots_digest_of
 
 PARENTS = {b"a": b"", b"ab": b"a", b"abc": b"ab", b"ac": b"a", b"b": b""}
 PREFIXES = [b"", *PARENTS]
@@ -61,13 +59,13 @@ def test_an_owner_follows_moves_and_lists_only_prefixes_that_differ(seed):
         assert {key: owner.group_of(key) for key in KEYS} == model
         assert [each for each, _ in owner.prefixes] == listed
         assert [*map(owner.is_whole, groups)] == [len({*each}) == 1 for each in groups.values()]
-        assert (owner.groups, owner.is_spread) == (sorted({*model.values()}), len(owner.groups) > 1)
+        assert (owner.groups, owner.is_sharded) == (sorted({*model.values()}), len(owner.groups) > 1)
     assert owner.after_move(FULL_SHARE, 2) == DatabaseOwner(2, 31)
 
 
 def test_without_prefixes_snapshots_and_digests_are_those_of_release_0_4_0():
-    halves = DatabaseOwner(SPREAD, 1, ((8192, 1), (8192, 2)))
+    halves = DatabaseOwner(SHARDED, 1, ((8192, 1), (8192, 2)))
     owners = {0: halves, 1: DatabaseOwner(2, 1)}
     table = GroupTable(1, {}, owners, Move(7, 0, 1, 2, ((0, 9),), halves), ended=MoveEnd(5, halves, ""))
     assert sha256(_encoded(table)).hexdigest().startswith("0d4c98be85d4a635")
-    assert share_digest(owners.values(), 1).hex().startswith("054944486f563157")
+    assert slots_digest_of(owners.values(), 1).hex().startswith("054944486f563157")

@@ -1,7 +1,5 @@
 """Data directories and backups, made for tests without a member."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checking a backup, and making members of a new cluster from it."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import closing
 from pathlib import Path

@@ -1,13 +1,11 @@
 """Data directories: with which of them no member may start, and how one is set aside."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 
 import pytest
 
-from raftkv.datadir import data_directory, origin
+from raftkv.datadir import data_directory, origin, token
 from raftkv.datadir.data_directory import check_has_log, content, set_aside
 from raftkv.errors import Removed, StorageCorrupt
 from raftkv.storage.files import Files
@@ -29,22 +27,34 @@ def test_snapshots_without_a_log(tmp_path: Path) -> None:
         check_has_log(Files(), str(tmp_path))
 
 
-class Disk(Files):
-    """The data directory is a disk of its own."""
-
-    def __init__(self, mounted: Path) -> None:
-        self._mounted = mounted
+class Crashing(Files):
+    def __init__(self, renames: int) -> None:
+        self._renames = renames
 
     def rename(self, source: str, target: str) -> None:
-        if Path(source) == self._mounted:
-            raise OSError(errno.EBUSY, "Device or resource busy")
+        if not self._renames:
+            raise OSError(errno.EIO, "the process ends")
+        self._renames -= 1
         super().rename(source, target)
 
 
-@pytest.mark.parametrize("is_disk", [False, True])
-def test_old_files_are_kept_elsewhere(tmp_path: Path, *, is_disk: bool) -> None:
-    directory = tmp_path / "data"
-    files = Disk(directory) if is_disk else Files()
+@pytest.mark.parametrize("renames", [1, 2, 3])
+def test_a_directory_that_is_half_set_aside_loses_its_token_and_stays_in_quarantine(
+    tmp_path: Path, renames: int
+) -> None:
+    open_wal(tmp_path).close()
+    token.load_or_store(Files(), str(tmp_path), 1)
+    for name in (origin.FILE, data_directory.QUARANTINE, data_directory.JOINING):
+        (tmp_path / name).touch()
+    with pytest.raises(OSError, match="the process ends"):
+        set_aside(Crashing(renames), str(tmp_path), 1)
+    assert {origin.FILE, data_directory.QUARANTINE, data_directory.JOINING} <= {*content(Files(), str(tmp_path))}
+    token.remove_if_log_is_lost(Files(), str(tmp_path))
+    assert token.load_or_store(Files(), str(tmp_path), 2) == 2
+
+
+def test_old_files_are_kept_elsewhere(tmp_path: Path) -> None:
+    directory, files = tmp_path / "data", Files()
     (directory / "lost+found").mkdir(parents=True)
     assert set_aside(files, str(directory), 1) is None, "there is nothing"
     for now_ms in (2, 3):

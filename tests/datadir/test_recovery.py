@@ -1,7 +1,5 @@
 """A survivor that becomes its cluster: what is known of the members, what is appended, and what is refused."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Where the secret of the members comes from, and the files it may be in."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Entries that are skipped: the record, what a handshake makes of it, and what an operator is told."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 
@@ -13,7 +11,7 @@ from raftkv.datadir.origin import ClusterOrigin
 from raftkv.datadir.skip_entry import SkipOperation
 from raftkv.datadir.skipped_entries import TAKEN_OVER_MAX, SkippedEntries, SkippedEntry
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch, LoggedOutcome
 from raftkv.machine.internal_commands import exec_command
 from raftkv.raft.log import Log
 from raftkv.raft.messages import Entry, EntryKind, HardState
@@ -56,6 +54,19 @@ def test_it_tells_names_keys_and_sizes_but_no_values(directory: Path) -> None:
     assert SkippedEntries(Files(), str(directory)).positions == [(4, 3)]
     with closing(SkipOperation(str(directory), 4)) as skipping:
         assert skipping.is_skipped
+
+
+def test_later_outcomes_must_be_given_up_too(tmp_path: Path) -> None:
+    data = msgspec.msgpack.encode(Batch(1, 1, COMMANDS, outcome=LoggedOutcome(b"")))
+    outcomes = [Entry(index, 3, EntryKind.COMMANDS, data) for index in (2, 3, 4)]
+    add_log(tmp_path, [*no_ops(1, 1, term=3), *outcomes, *no_ops(5, 5, term=3)], HardState(3, 2, commit=4))
+    origin.store(Files(), str(tmp_path), ClusterOrigin(CLUSTER, THREE))
+    for last in (0, 3):
+        with pytest.raises(InvalidRequest, match="--without-entry 2-4"):
+            SkipOperation(str(tmp_path), 2, last)
+    with closing(SkipOperation(str(tmp_path), 2, 4)) as skipping:
+        skipping.execute("test")
+    assert SkippedEntries(Files(), str(tmp_path)).positions == [(2, 3), (3, 3), (4, 3)]
 
 
 def test_an_entry_that_may_not_be_committed_is_told_apart(directory: Path) -> None:

@@ -2,8 +2,7 @@
 
     python -m tests.documents.model ROUNDS [SEED]
 
-It prints a digest of all replies, states and costs, which `.ci/try-pythons` and `.ci/try-lowest` compare. So it
-imports only what raftkv itself needs.
+It prints a digest of all replies, states and costs, which `.ci/try-pythons` compares between versions of Python.
 """
 
 import hashlib

@@ -1,7 +1,5 @@
 """Invalid JSON is refused with the position of its first error."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The examples do what they say. Each is run as a lone member inside of this process, with a real log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

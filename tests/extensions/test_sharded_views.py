@@ -82,7 +82,7 @@ def test_a_shard_that_is_down_gives_an_error(cluster):
 @pytest.mark.parametrize("move", ["1 SLOTS 9000 16383", "2 SLOTS 1 8000"])
 def test_a_result_from_before_a_move_is_not_used(cluster, move):
     cluster.open(2)
-    client, slow = cluster.connect(), cluster.replicas[2].machine_view.extensions.views
+    client, slow = cluster.connect(), cluster.replicas[2].machine_info.extensions.views
     slow.load_modules = lambda _: False
     client.send(FIND.encode().split())
     cluster.advance(200)

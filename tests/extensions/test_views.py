@@ -216,7 +216,7 @@ def test_a_query_ends_when_its_client_goes(cluster):
 
 def test_a_restarted_member_is_not_ready_and_gives_no_partial_result(cluster):
     cluster.restart(2)
-    client, views = cluster.connect(at=2), cluster.replicas[2].machine_view.extensions.views
+    client, views = cluster.connect(at=2), cluster.replicas[2].machine_info.extensions.views
     views.load_modules = lambda _: False
     client.connection.frontend.procedures.peers.on_link_down(1)
     cluster.advance(600)
@@ -282,7 +282,7 @@ def test_calls_and_running_queries_follow_the_permissions(cluster):
     client, admin = cluster.connect(), cluster.connect()
     assert client.pipeline("ACL SETUSER ann on nopass +@all %R~*", "AUTH ann x") == [OK, OK]
     assert client.ask("LOOKUP.DROP u: red").text.startswith("NOPERM")
-    views = cluster.replicas[1].machine_view.extensions.views
+    views = cluster.replicas[1].machine_info.extensions.views
     views.load_modules = lambda _: False
     assert admin.ask("LOOKUP.INDEX u color") == OK
     begin(cluster, client, "LOOKUP.FIND u red")

@@ -3,8 +3,6 @@
 make faults ARGS="transfers queues:jobs=5000 --shards 3 --faults kill,pause,reshard --seconds 600"
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import shlex

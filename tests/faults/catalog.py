@@ -1,7 +1,5 @@
 """All workloads and faults by name. The first lines of their docstrings are the command's help."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -4,25 +4,21 @@ It calls an outcome unknown only where the guarantees do. A command without a re
 stopped and given up no reply, or has disconnected a blocked client because of its disk.
 """
 
-from __future__ import annotations
-
 import enum
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tests.integration.cluster import Client, Member, ReplyError
 from tests.integration.groups import PATIENCE_S
-
-if TYPE_CHECKING:
-    from tests.faults.testbed import Testbed
+lazy from tests.faults.testbed import Testbed
 
 Command = tuple[Any, ...]
 
 BACKOFF_S = 0.03
-BLOCKING = {"BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX", "BZMPOP"}
+BLOCKING = {"BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX", "BZMPOP", "BZMOVE"}
 
 
 class Failure(enum.Enum):

@@ -1,7 +1,5 @@
 """Faults that nobody has planned: crashes, pauses, partitions and outages. Each sleep is the length of a fault."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

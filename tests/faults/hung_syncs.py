@@ -1,7 +1,5 @@
 """Members whose syncs are slow, or hang while a file exists. It also works with the code of a release."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.integration.cluster import Member

@@ -1,7 +1,5 @@
 """Faults that an operator plans: restarts, upgrades and new shards."""
 
-from __future__ import annotations
-
 from raftkv.redis.engine.versions import NEWEST
 from tests.faults.failures import continue_without, offer_leadership
 from tests.faults.testbed import SLOW_S, Testbed

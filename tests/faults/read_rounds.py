@@ -1,7 +1,5 @@
 """Counts the read rounds that overlap, from the frames that the proxies of `Partitions` pass on."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 The steps last a few milliseconds. To hit them, the two shards run in turns, and are paused in between.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

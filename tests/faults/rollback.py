@@ -1,7 +1,5 @@
 """A held upgrade that is rolled back, repeated and finalized."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The faults take turns, in the order given. After each one the cluster must recov
 again. The run ends when its time is over, every fault has happened, and every workload has done its minimum.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Each workload finds a bug in real members. They run a copy of raftkv that changes the commands of some entries."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest
@@ -83,7 +81,12 @@ EFFECTS = "msgspec.msgpack.encode(effects[group])"
 @pytest.mark.parametrize(
     ("file", "right", "wrong", "finding"),
     [
-        ("cross_shard_waits.py", "now_ms + delay_ms", "now_ms + 60_000 * (self._group.node.id - 1)", "starves"),
+        (
+            "cross_shard_waits.py",
+            "now_ms + delay_ms",
+            "now_ms + 60_000 * (self._replica_context.node.id - 1)",
+            "starves",
+        ),
         ("cross_shard_waits.py", SERVED, f"_decoded(reply).endswith(b'0') or {SERVED}", "acknowledged, but lost"),
         ("transactions/executor.py", EFFECTS, f"{EFFECTS}.replace(b'0:12', b'0:11')", "delivered twice"),
     ],

@@ -1,7 +1,5 @@
 """The arguments of `make faults`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.faults.__main__ import main, parse_workload

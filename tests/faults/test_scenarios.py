@@ -1,7 +1,5 @@
 """The combinations of workloads, topology and faults that the tiers run. `make faults` runs any other."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.faults import follower_commits, read_rounds

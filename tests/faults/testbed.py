@@ -1,7 +1,5 @@
 """What workloads and faults share during a run: the members, the client threads, and the counts."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time
@@ -91,6 +89,7 @@ class Testbed(ExitStack):
                 self.cluster.move_slots(number, *slots)
         for shard in self.shards:
             shard.wait_leader()
+            shard.wait_equal()  # a follower refuses newer commands until it has applied the machine's version
             self.wait_archived(shard)
 
     def _open_archive(self) -> list[str]:

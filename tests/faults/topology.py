@@ -1,7 +1,5 @@
 """The shape of the cluster in a fault test, and the code that its members start with."""
 
-from __future__ import annotations
-
 import atexit
 import enum
 import shutil

@@ -1,8 +1,6 @@
 """The fault that makes stale reads visible. With equal delays, a follower's acknowledgement nearly always reaches the
 leader before a read round ends."""
 
-from __future__ import annotations
-
 import time
 
 from tests.faults.hung_syncs import SLOW_SYNC_MS, slow_switch_of

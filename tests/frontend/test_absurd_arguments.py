@@ -1,8 +1,6 @@
 """Absurd arguments for the connection's own commands. Each command gets one reply, no handler raises an unexpected
 exception, and other clients are still served."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from typing import Any

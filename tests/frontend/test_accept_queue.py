@@ -190,7 +190,7 @@ def test_waiting_for_the_event_loop_counts(cluster, connect, first, reply, value
         cluster.now_ms += SHED_AFTER_MS
 
     for _ in range(3):
-        cluster.event_loop.call_in_turn(SimpleNamespace(go_on=work_for_others))
+        cluster.event_loop.call_in_turn(SimpleNamespace(resume=work_for_others))
     for sock in socks:
         sock.sendall(first + b"SET a 1\r\n")
     for sock in socks:

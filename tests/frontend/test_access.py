@@ -1,7 +1,5 @@
 """Which clients may connect: protected mode, the time limit for logging in, and the limits on the number of clients."""
 
-from __future__ import annotations
-
 import resource
 import socket
 from collections.abc import Callable

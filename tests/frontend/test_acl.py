@@ -1,7 +1,5 @@
 """Users: the command ACL, logins, and what restricted users may do on each way that a command can take."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -10,6 +8,7 @@ import pytest
 
 from raftkv.acl.rules import sha256
 from raftkv.commands.replies import OK, Error, Simple
+from raftkv.errors import ConfigError
 from raftkv.replica.request import Request
 from tests.redis_machine.newer_servers import in_older_words
 from tests.support.cluster import Client, Cluster
@@ -595,7 +594,7 @@ def test_a_file_founds_the_users_of_a_new_cluster(make_cluster: MakeCluster, tmp
 def test_scripts_wait_until_the_users_of_the_file_are_in_the_log(make_cluster: MakeCluster, line: str) -> None:
     cluster = make_cluster(voters=3)
     shared = cluster.frontend.shared
-    shared.may_found_users = False
+    shared._in_flight.add("users")  # as if the entry were on its way
     shared.users_of_file = {b"default": b"on nopass ~a* -@all +@all"}
     cluster.frontend.users.on_settings()
     client = cluster.connect()
@@ -603,7 +602,7 @@ def test_scripts_wait_until_the_users_of_the_file_are_in_the_log(make_cluster: M
     assert client.ask(line).text.startswith("TRYAGAIN The users in client.users_file are not yet")
     assert client.pipeline("multi", line, "exec")[2].text.startswith("EXECABORT")
     assert client.ask("set a 1") == OK
-    shared.may_found_users = True
+    shared._in_flight.clear()
     cluster.advance(2000)
     assert client.ask(line) == 1
 
@@ -628,10 +627,9 @@ def test_a_wrong_file_changes_nothing(make_cluster: MakeCluster, tmp_path: Path)
     assert admin.ask("acl users") == [b"admin", b"default"]
 
 
-def test_nobody_can_log_in_if_the_first_file_is_wrong(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    cluster = make_cluster(client_users_file=str(tmp_path / "missing"))
-    cluster.advance(2000)
-    assert cluster.connect().pipeline("ping", "auth x") == [NOAUTH, WRONG]
+def test_a_member_does_not_start_without_its_file(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="No such file"):
+        make_cluster(client_users_file=str(tmp_path / "missing"))
 
 
 def test_without_a_file(cluster: Cluster) -> None:

@@ -1,7 +1,5 @@
 """A command that is in flight during an ACL change, and returns unexecuted, needs the new permissions."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 import pytest
@@ -58,7 +56,7 @@ def forwarding(request, make_cluster):
         assert cluster.connect().ask("RAFT.GROUP MOVE 1 2") == OK
     client = logged_in(cluster, RULES, at=3)
     assert client.pipeline("SELECT 1", "SET b 1") == [OK, OK]
-    cluster.replicas[3].group.doubts_state = request.param == "own shard"
+    cluster.replicas[3].replica_context.doubts_state = request.param == "own shard"
     return cluster, client
 
 

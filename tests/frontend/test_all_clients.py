@@ -1,7 +1,5 @@
 """CLIENT LIST, KILL, PAUSE, UNPAUSE and UNBLOCK cover the clients of all members."""
 
-from __future__ import annotations
-
 import re
 import socket
 from types import SimpleNamespace
@@ -217,16 +215,6 @@ def test_a_member_that_is_cut_off_lists_only_on_request(three):
     refusal = operator.ask("CLIENT LIST").text
     assert refusal.startswith("ERR this member cannot reach a quorum")
     assert names(operator.ask(refusal[refusal.index("CLIENT LIST") :])) == ["operator"]
-
-
-def test_a_member_of_the_previous_release_gets_no_call(three):
-    operator, old, links = named(three, "operator", 1), three.connect(at=3), three.frontend.links
-    get = links.get
-    links.get = lambda peer: SimpleNamespace(**vars(get(peer)) | {"protocol": 11}) if peer == 3 else get(peer)
-    assert names(operator.ask("CLIENT LIST")) == ["operator"]
-    refusal = Error(f"ERR killed 0 clients, but member 3 must be upgraded first. {UNKNOWN_THERE}")
-    assert operator.ask("CLIENT KILL TYPE normal") == refusal
-    assert not old.connection.closed
 
 
 @pytest.mark.parametrize("line", ["LIST", "KILL TYPE normal", "PAUSE 60000", "UNPAUSE", "UNBLOCK 7"])

@@ -1,7 +1,5 @@
 """The replies by which client libraries identify a server work at every member, and under load."""
 
-from __future__ import annotations
-
 import gc
 import sys
 

@@ -1,7 +1,5 @@
 """The audit trail: what it shows, what it leaves out, and that it never holds up a member."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import stat
@@ -44,6 +42,8 @@ def test_what_is_recorded(make_cluster: Callable[..., Cluster], file: Path) -> N
     admin, client = cluster.connect(), cluster.connect()
     admin.ask("acl setuser app on >hidden1 ~a* +@all -flushall")
     assert admin.ask("acl setuser app <hidden4").text.startswith("ERR Error in ACL SETUSER modifier '<hidden4': ")
+    for rules in ("on hidden5", "(>hidden6"):
+        assert admin.ask(f"acl setuser app {rules}").text.startswith("ERR")
     client.ask("auth app hidden1")
     client.ask("auth app hidden2")
     for _ in range(3):

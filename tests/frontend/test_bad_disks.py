@@ -56,7 +56,7 @@ def test_a_follower_that_stays_one_entry_behind_is_not_lagging(make_cluster):
             sync(*unsynced.pop(0))
         cluster.advance(100)
         assert leader.node.progress[BAD].match < leader.node.log.commit
-        assert not leader.group.lagging
+        assert not leader.replica_context.lagging
 
 
 def test_no_job_is_lost_in_a_burst_right_after_the_disk_has_hung(make_cluster):

@@ -4,8 +4,6 @@ waiting one.
 tests/redis_machine/test_waiting.py compares with a redis-server which client is served, and what it gets.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 
@@ -13,7 +11,7 @@ import pytest
 
 from raftkv.commands.failures import OUTCOME_UNKNOWN
 from raftkv.commands.refusals import WRONG_TYPE
-from raftkv.commands.replies import OK, Error, NullArray, Simple
+from raftkv.commands.replies import NULL_ARRAY, OK, Error, NullArray, Simple
 from raftkv.frontend.parts.blocking import clients as waiting_clients
 from raftkv.frontend.parts.stopping import HOLD_MS
 from raftkv.replica.events import ClientServed, WaitLost
@@ -58,7 +56,9 @@ def send_before_a_string_is_applied(cluster: Cluster, line: str) -> Client:
     return client
 
 
-@pytest.mark.parametrize("line", ["BLPOP q 0", "BZPOPMIN none q 0", "BLMOVE q other LEFT LEFT 0"])
+@pytest.mark.parametrize(
+    "line", ["BLPOP q 0", "BZPOPMIN none q 0", "BLMOVE q other LEFT LEFT 0", "BZMOVE q other MIN 0"]
+)
 def test_a_follower_that_is_behind_reports_a_wrong_type(make_cluster: Make, line: str) -> None:
     cluster = make_cluster(voters=3)
     assert send_before_a_string_is_applied(cluster, line).wait(500) == WRONG_TYPE
@@ -470,3 +470,14 @@ def test_a_script_checks_no_idle_queue(cluster: Cluster, monkeypatch: pytest.Mon
     assert not asked
     client.ask("EVAL redis.call('RPUSH','{b}q','job') 1 b")
     assert workers[0].wait() == [b"{b}q", b"job"]
+
+
+def test_a_member_that_bzmove_has_moved_serves_the_next_client(make_cluster) -> None:
+    cluster = make_cluster(voters=3, at=2)
+    client, first, second = cluster.connect(), cluster.connect(), cluster.connect(resp3=True)
+    begin(second, "BZMOVE taken done MAX 0")
+    begin(first, "BZMOVE jobs taken MIN 0 COUNT 2")
+    assert client.ask("BZMOVE jobs jobs MIN 0") == NULL_ARRAY
+    client.ask("ZADD jobs 1 a 2 b 3 c")
+    assert (first.wait(), second.wait()) == ([[b"a", b"1"], [b"b", b"2"]], [[b"b", 2.0]])
+    assert client.pipeline(*(f"ZRANGE {key} 0 -1" for key in ("jobs", "taken", "done"))) == [[b"c"], [b"a"], [b"b"]]

@@ -3,12 +3,10 @@
 Clients with a real cache are connected to one member, which may be leader, follower or cut off for a while. Messages
 between the members are slow, and each link has its own speed. So the leader sends answers from states that this member
 has not reached yet, or has already passed. From time to time all messages arrive. Then every cached reply must be
-equal to the reply of the cluster.
+equal to the reply of the cluster. A client's own write must leave its cache at once, also at a member that lags.
 
 `python -m tests.frontend.test_caches COUNT FIRST_SEED` tries more seeds.
 """
-
-from __future__ import annotations
 
 import sys
 from collections import deque
@@ -23,6 +21,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, Push
 from raftkv.frontend.parts.tracking import Tracking
 from raftkv.machine.interface import IN_DATABASE_0
+from raftkv.replica.replica import Replica
 from raftkv.replica.request import INTERNAL, ErrorResponder, Request
 from raftkv.wire.peer import PeerMessage
 from tests.support.cluster import Client, Cluster
@@ -93,6 +92,9 @@ class CachingClient:
         self.cache: dict[str, Any] = {}
         """Read -> its reply."""
 
+        self.hidden_writes: list[tuple[str, Any, Any]] = []
+        """(read, cached reply, reply to INCR) for each read that has stayed in the cache after the client's INCR."""
+
         self._send(f"CLIENT TRACKING ON {options}")
 
     def _send(self, line: str, brings: str | None = None) -> None:
@@ -119,12 +121,16 @@ class CachingClient:
             self._send(random.choice(("XREAD STREAMS other 0", "BLPOP other 0.02")))
         return None
 
+    def write(self, random: Random) -> None:
+        if not self._asked:
+            self._send(f"INCR {random.choice(KEYS)}")
+
     def receive(self) -> None:
         try:
             data = self._client._socket.recv(1 << 20)
         except BlockingIOError:
             return
-        stream = BytesIO(data)
+        stream, written = BytesIO(data), {}
         while stream.tell() < len(data):
             reply = read_reply(stream)
             if isinstance(reply, Push):
@@ -138,6 +144,14 @@ class CachingClient:
                 self.cache[read] = reply
             elif line.startswith("INCR") and self._options == "NOLOOP":
                 self._drop(line.split()[1:])
+            elif line.startswith("INCR") and isinstance(reply, int):
+                written[line.split()[1]] = reply
+        self.hidden_writes += [
+            (read, cached, written[key])
+            for read, cached in self.cache.items()
+            for key in written
+            if key in read.split()
+        ]
 
     def _drop(self, keys: list[str]) -> None:
         self.cache = {read: reply for read, reply in self.cache.items() if set(keys).isdisjoint(read.split())}
@@ -149,9 +163,9 @@ def write(random: Random, step: int) -> list[bytes]:
     return random.choices([*lines, "FLUSHALL"], (10, 3, 10, 5, 1))[0].encode().split()
 
 
-def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
+def stale_values(seed: int, *, lags: bool = False) -> list[tuple[str, Any, Any]]:
     """Let clients read and others write for a while. Return the wrong replies in their caches: (read, cached reply,
-    true reply)."""
+    true reply). `lags`: the clients write, too, and the disk of their member is full at times."""
     random = Random(seed)
     cluster = SlowCluster(voters=3, at=random.randrange(1, 4))
     cluster.random = random
@@ -159,7 +173,7 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
     clients = [CachingClient(cluster.connect(resp3=True), random.choice(modes)) for _ in range(4)]
     judge = cluster.connect(resp3=True)
     cluster.run()
-    wrong = []
+    wrong, member = [], cluster.frontend.replica
     for step in range(1, STEPS + 1):
         chance = random.random()
         if chance < 0.25:
@@ -177,9 +191,15 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
             cluster.cut_off_only({random.randrange(1, 4)} if random.random() < 0.5 else set())
         elif chance < 0.80:
             cluster.now_ms += 10
+        elif lags and chance < 0.88:
+            random.choice(clients).write(random)
+        elif lags and chance < 0.90:
+            member.on_disk_measured(has_room=random.random() < 0.3)
         cluster.step()
         cluster.event_loop.send_all()
         if step % STEPS_PER_CHECK == 0:
+            if lags:
+                member.on_disk_measured(has_room=True)
             cluster.cut_off_only(set())
             cluster.advance(6000, step_ms=50)
         for client in clients:
@@ -190,12 +210,18 @@ def stale_values(seed: int) -> list[tuple[str, Any, Any]]:
                 (read, got, truth[read]) for each in clients for read, got in each.cache.items() if got != truth[read]
             ]
     cluster.close()
-    return wrong
+    return wrong + [each for client in clients for each in client.hidden_writes]
 
 
+@pytest.mark.parametrize("lags", [False, True])
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_no_cache_stays_stale(seed: int) -> None:
-    assert stale_values(seed) == []
+def test_no_cache_stays_stale(seed: int, lags: bool) -> None:
+    assert stale_values(seed, lags=lags) == []
+
+
+def test_the_checker_finds_hidden_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Replica, "has_early_replies", False)
+    assert any(stale_values(seed, lags=True) for seed in range(SEEDS))
 
 
 def test_the_checker_finds_invalidations_that_overtake_answers(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,5 +272,5 @@ def test_the_checker_finds_untracked_reads(monkeypatch: pytest.MonkeyPatch) -> N
 if __name__ == "__main__":
     how_many, first = map(int, sys.argv[1:])
     for number in range(first, first + how_many):
-        if wrong := stale_values(number):
+        if wrong := stale_values(number) or stale_values(number, lags=True):
             sys.exit(f"seed {number}: (read, cached, right) {wrong}")

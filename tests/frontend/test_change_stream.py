@@ -1,7 +1,5 @@
 """The stream of changes (`notify-stream`), as clients of a cluster see it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """What a member keeps to itself or its shard in redirect mode. `test_request_policies.py` compares it with Redis."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Error

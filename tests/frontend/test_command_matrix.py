@@ -4,8 +4,6 @@ Transactions and scripts add their own commands to the statistics and the slow l
 the same transaction or script at the leader of a single shard, and that is compared with redis-server.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from contextlib import ExitStack, closing

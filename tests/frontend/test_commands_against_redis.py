@@ -5,8 +5,6 @@ The test compares error texts and the structure of replies. It leaves out everyt
 numbers, ports, and texts that a server writes in its own words (summaries, help, art).
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -19,6 +17,7 @@ from raftkv.commands.replies import OK, Error, SetReply
 from raftkv.frontend.handlers import cluster
 from raftkv.frontend.handlers.unused_names import UNUSED
 from raftkv.frontend.local_commands import SPECS
+from tests.redis_machine.servers import WITH_LAST_OPTION
 from tests.support.cluster import Client, Cluster
 from tests.support.redis_server import RespConnection, start_redis_server
 
@@ -318,6 +317,8 @@ def test_command_info_of_every_own_command(redis_port: int, make_cluster: Callab
     our_specs = shared(ours.call(b"COMMAND", b"INFO", *names))
     for name in our_specs:
         columns = slice(2) if name in REFUSED else slice(None)
+        if name == b"exec":  # its conditions change its arity, flags and keys
+            columns = slice(3, 8)
         assert our_specs[name][columns] == their_specs[name][columns], name
     assert their_specs.keys() - MISSING == our_specs.keys()
 
@@ -335,6 +336,8 @@ def test_command_docs_of_every_own_command(redis_port: int, make_cluster: Callab
             docs[name][b"subcommands"] = {
                 key: each for key, each in subcommands.items() if key not in NEWER | REFUSED | MISSING
             }
+        if name == b"exec":  # all its arguments are newer
+            del our_docs[name][b"arguments"]
         assert plain(our_docs[name]) == plain(their_docs[name])
         # The entries also have the same order as in Redis.
         ordered = [key for key in their_docs[name] if key in our_docs[name]]
@@ -388,7 +391,7 @@ bitfield k overflow sat get u8 0
 bitfield k get u8
 georadius k 1 2 3 m storedist d
 sintercard 0 a
-pfmerge a
+pfmerge a b
 """
 WORDS = b"a b 0 1 2 -1 STORE STOREDIST GET SET BY WEIGHTS COUNT u8 INCRBY OVERFLOW LIMIT LEFT alpha".split()
 
@@ -400,7 +403,9 @@ def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Clus
     lines = [line.encode().split() for line in KEYS_OF.strip().splitlines()]
     for name in names:
         lines += [name.encode().split(b"|") + random.choices(WORDS, k=random.randrange(9)) for _ in range(15)]
-    lines = [line for line in lines if line[0] not in (b"zrank", b"zrevrank") or len(line) <= 3]  # WITHSCORE is newer
+    lines = [line for line in lines if line[0] not in WITH_LAST_OPTION or len(line) <= 3]
+    lines = [line for line in lines if line[0] != b"exec"]  # its conditions are newer
+    lines = [line for line in lines if (line[0], len(line)) != (b"pfmerge", 2)]  # Redis 7.0 finds no key there
     ours = cluster.connect()
     with RespConnection(redis_port) as theirs:
         for line in lines:
@@ -414,6 +419,11 @@ def test_the_same_keys_are_found_in_any_arguments(redis_port: int, cluster: Clus
 def test_settings_without_an_effect_accept_the_same_values_as_redis(redis_port: int, cluster: Cluster) -> None:
     ours = cluster.connect()
     different: list[tuple[str, str]] = []
+
+    def is_same(name, our, their):
+        """The error of a setting with newer values lists them."""
+        return our == their or (name in WITH_NEWER_VALUES and type(our) is type(their) is Error)
+
     with RespConnection(redis_port) as theirs:
         for name, _default, _read, _key in UNUSED:
             first = theirs.call(b"CONFIG", b"GET", name.encode())
@@ -423,11 +433,12 @@ def test_settings_without_an_effect_accept_the_same_values_as_redis(redis_port: 
             for value in ("yes", "no", "0", "-1", "2147483647", "2147483648", "64mb", "x", "", first[1].decode()):
                 lines = ([b"SET", name.encode(), value.encode()], [b"GET", name.encode()])
                 answers = [(ours.call(b"CONFIG", *line), theirs.call(b"CONFIG", *line)) for line in lines]
-                different.extend((name, value) for our, their in answers if our != their)
+                different.extend((name, value) for our, their in answers if not is_same(name, our, their))
     # This redis-server was built without the allocator that `activedefrag` needs.
     assert different == [("activedefrag", "yes"), ("activedefrag", "yes")]
 
 
+WITH_NEWER_VALUES = ("cluster-replica-no-failover", "cluster-slave-no-failover", "rdbcompression", "repl-diskless-load")
 ANY_TEXT = ("oom-score-adj-values", "proc-title-template")
 START_SETTINGS = {
     "save": ["900 1 300 10", "900", "0 1", "1 -1", "900  1", "+5 01", "a b", ""],

@@ -1,7 +1,5 @@
 """PING, ECHO, SELECT, QUIT, TIME, and the commands that log in or reset a connection: AUTH, HELLO, RESET."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

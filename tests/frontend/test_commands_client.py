@@ -1,7 +1,5 @@
 """The subcommands of CLIENT."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

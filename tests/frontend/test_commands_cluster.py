@@ -1,7 +1,5 @@
 """CLUSTER, READONLY, READWRITE, ASKING: compared with a real redis-server in cluster mode, and during a failover."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """COMMAND lists the commands of the state machine and those of the connection."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Callable

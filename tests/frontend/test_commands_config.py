@@ -1,7 +1,5 @@
 """CONFIG: which settings it shows, which ones it can change, and that changes take effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
@@ -53,7 +51,7 @@ def test_redis_names(client: Client) -> None:
 
 
 def test_patterns(client: Client) -> None:
-    assert get(client, "MAXC*", "maxclients", "nothing", "p[a-o]rt", "raft-*_min") == {
+    assert get(client, "MAXC*S", "maxclients", "nothing", "p[a-o]rt", "raft-*_min") == {
         "maxclients": "10000",
         "port": "7001",
     }
@@ -220,7 +218,7 @@ def test_dirty_reads_and_routing_take_effect(make_cluster: Callable[..., Cluster
 
 def test_a_new_number_of_proposals_takes_effect(client: Client, cluster: Cluster) -> None:
     assert client.ask("config set raft-proposals-inflight-max 3") == OK
-    assert cluster.frontend.replica.group.settings.proposals_inflight_max == 3
+    assert cluster.frontend.replica.replica_context.settings.proposals_inflight_max == 3
 
 
 def test_new_request_timeouts_take_effect(make_cluster: Callable[..., Cluster]) -> None:

@@ -1,7 +1,5 @@
 """INFO, ROLE, WAIT, RAFT.STATUS, DEBUG, LOLWUT, and the cluster commands that are refused."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable
@@ -349,9 +347,10 @@ def test_status_of_the_leader(three: Cluster) -> None:
         b"first": 1,
         b"quorum": 2,
         b"cluster_id": three.frontend.cluster_id.encode(),
-        b"history": three.frontend.replica.machine_view.history().hex().encode(),
+        b"history": three.frontend.replica.machine_info.history().hex().encode(),
         b"founders": {b"%d" % member: b"127.0.0.1:%d" % (8000 + member) for member in (1, 2, 3)},
         b"voters": [1, 2, 3],
+        b"uncounted": [],
         b"outgoing": [],
         b"learners": [],
         b"transferring_to": None,

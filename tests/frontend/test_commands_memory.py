@@ -1,7 +1,5 @@
 """MEMORY STATS and MEMORY DOCTOR, which this member answers, and MEMORY USAGE, which the machine answers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """RAFT.SESSION and RAFT.ONCE as clients see them: on the leader and through a follower, in RESP2 and RESP3."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """SENTINEL and its events: compared with a real sentinel and a real redis-server, and during a failover."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace

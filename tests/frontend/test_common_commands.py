@@ -99,7 +99,7 @@ def test_common_commands_of_many_clients_are_one_request(make_cluster, monkeypat
         submit(request)
 
     monkeypatch.setattr(replica, "submit", noted)
-    monkeypatch.setattr(ClientConnection, "finish", lambda _, data: pytest.fail(f"{data} took the usual way"))
+    monkeypatch.setattr(ClientConnection, "finish", lambda _, data: pytest.fail(f"{data} took the slow path"))
     for line in COMMON:
         waiting.clear()
         round_trip(cluster, clients, line)
@@ -249,5 +249,5 @@ def test_the_shard_that_runs_a_new_script_takes_it_for_long(sharded, monkeypatch
 
 def test_transactions_for_one_shard_stay_together(sharded, monkeypatch):
     clients = logged_in(sharded)
-    monkeypatch.setattr(ClientConnection, "finish", lambda _, data: pytest.fail(f"{data} took the usual way"))
+    monkeypatch.setattr(ClientConnection, "finish", lambda _, data: pytest.fail(f"{data} took the slow path"))
     assert round_trip(sharded, clients, "MULTI|INCR k#|EXEC") == [[OK, QUEUED, [1]]] * 3

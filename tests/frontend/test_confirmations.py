@@ -1,18 +1,17 @@
 """SUBSCRIBE and UNSUBSCRIBE are confirmed when the other members have the new counts."""
 
-from __future__ import annotations
-
 import socket
 from random import Random
 
 import pytest
 
 from raftkv.commands.replies import OK, Push, Simple
-from raftkv.frontend.parts.pubsub import broadcast, confirmations
-from raftkv.frontend.parts.pubsub.confirmations import WAIT_MS_MAX
+from raftkv.frontend.parts.pubsub import broadcast
+from raftkv.frontend.parts.pubsub.confirmations import FOLLOWER_WAIT_MS_MAX, LEADER_WAIT_MS_MAX
 from raftkv.wire.peer import FOR_CONFIRMATIONS, FOR_SUBSCRIBERS, CountsQuery, CountsReply
 from tests.support.cluster_nodes import call, words_of
 from tests.support.replies import says
+from tests.support.two_groups import groups as groups
 
 COUNT = "EVAL \"return redis.call('PUBLISH', 'c', 'm')\" 0"
 
@@ -63,7 +62,7 @@ def test_the_confirmation_waits_for_the_counts(three, subscribe, publish):
     client, publisher, links = three.connect(at=3), three.connect(at=2), SlowLinks(three, 3)
     for line, count in ((subscribe, 1), (subscribe.replace("SUBSCRIBE", "UNSUBSCRIBE"), 0)):
         send(client, line)
-        three.advance(WAIT_MS_MAX - 100)
+        three.advance(LEADER_WAIT_MS_MAX - 100)
         assert client.is_silent
         links.flow()
         assert client.receive() == [*words_of(line.lower()), count]
@@ -78,10 +77,37 @@ def test_it_waits_for_the_members_of_other_shards(make_cluster):
     cluster.add_group(2, [2])
     client, publisher, links = cluster.connect(at=2), cluster.connect(), SlowLinks(cluster, 2)
     send(client, "SUBSCRIBE c")
+    cluster.advance(LEADER_WAIT_MS_MAX - 100)
     assert client.is_silent
     links.flow()
     assert client.receive() == [b"subscribe", b"c", 1]
     assert call(publisher, COUNT) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lines", [["SUBSCRIBE c"], ["MULTI", "SUBSCRIBE c", "EXEC"]])
+@pytest.mark.parametrize(("at", "slow"), [(1, 3), (2, 3), (2, 6), (4, 3), (5, 6)])
+def test_a_follower_that_stalls_again_and_again_holds_up_nobody(groups, lines, at, slow):
+    client, publisher = groups.open_all().connect(at=at, resp3=True), groups.connect(at=slow)
+    links = SlowLinks(groups, slow)
+    for _ in range(3):
+        send(client, *lines, "GET k")
+        groups.advance(FOLLOWER_WAIT_MS_MAX + 10)
+        assert received(client)[len(lines) :] == [None]
+        call(publisher, "PUBLISH c m")
+        groups.advance(540)
+        links.flow()
+        assert received(client) == [Push([b"message", b"c", b"m"])]
+
+
+def test_a_stalled_follower_gets_no_longer_wait_but_the_leader_does(three):
+    for slow, wait_ms in ((3, FOLLOWER_WAIT_MS_MAX), (1, LEADER_WAIT_MS_MAX)):
+        client = three.connect(at=2)
+        SlowLinks(three, slow)
+        send(client, "SUBSCRIBE a")
+        three.advance(wait_ms - 10)
+        assert client.is_silent
+        assert client.wait(20) == [b"subscribe", b"a", 1]
 
 
 def test_a_pipeline_takes_one_round_trip_and_keeps_its_order(three):
@@ -130,7 +156,7 @@ def test_random_subscriptions_have_the_output_of_a_single_member(three, make_clu
         for number in range(60):
             send(client, *random.choices(lines, k=random.randint(1, 3)))
             counts.append(call(publisher, f"PUBLISH {random.choice('ab')} {number}"))
-            cluster.advance(random.choice([0] * 20 + [10, WAIT_MS_MAX]))
+            cluster.advance(random.choice([0] * 20 + [10, LEADER_WAIT_MS_MAX]))
             if random.random() < 0.2:
                 links.flow()
         links.flow()
@@ -166,7 +192,7 @@ def test_other_commands_wait_for_all_confirmations(three, lines):
 
 
 def test_a_client_that_has_closed_its_sending_side_gets_its_confirmations(three):
-    client, links = three.connect(), SlowLinks(three, 3)
+    client, links = three.connect(at=3), SlowLinks(three, 3)
     send(client, "SUBSCRIBE a")
     client._socket.shutdown(socket.SHUT_WR)
     three.advance(100)
@@ -175,15 +201,19 @@ def test_a_client_that_has_closed_its_sending_side_gets_its_confirmations(three)
     assert client.is_closed
 
 
-def test_confirmations_do_not_pile_up(three, monkeypatch):
-    monkeypatch.setattr(confirmations, "HELD_BYTES_MAX", 200)
-    client, links = three.connect(), SlowLinks(three, 3)
-    for number in range(20):
-        send(client, f"SUBSCRIBE {number}")
-    assert client.connection.unread_bytes < 300
-    while links.kept:
-        links.flow()
-    assert received(client) == [[b"subscribe", b"%d" % number, number + 1] for number in range(20)]
+def test_only_the_output_limit_bounds_held_confirmations(three):
+    client, publisher = three.connect(), three.connect()
+    assert call(publisher, "CONFIG SET client-output-buffer-limit 'pubsub 2000000 0 0'") == OK
+    SlowLinks(three, 3)
+    churn = [[name, b"x" * 1000] for name in (b"SUBSCRIBE", b"UNSUBSCRIBE")] * 50
+    for _ in range(15):
+        client.send(*churn)
+    send(client, "SUBSCRIBE c")
+    assert call(publisher, "PUBLISH c m") == 1
+    while not client.connection.closed:
+        assert client.connection.unread_bytes <= 2_000_000
+        client.send(*churn)
+    assert not three.frontend.confirmations._unconfirmed
 
 
 def test_a_pause_keeps_the_confirmations(three):
@@ -235,7 +265,7 @@ def test_the_query_follows_counts_that_take_several_frames(three, monkeypatch):
 def test_a_late_member_is_waited_for_once(three):
     client, links = three.connect(), SlowLinks(three, 3)
     send(client, "SUBSCRIBE a")
-    three.advance(WAIT_MS_MAX)
+    three.advance(LEADER_WAIT_MS_MAX)
     assert client.receive() == [b"subscribe", b"a", 1]
     assert client.ask("SUBSCRIBE b") == [b"subscribe", b"b", 2]
     links.flow()
@@ -248,7 +278,7 @@ def test_a_broken_link_ends_the_wait(three):
     SlowLinks(three, 3)
     send(client, "SUBSCRIBE a")
     three.frontend.confirmations.on_link_down(3)
-    assert client.wait(50) == [b"subscribe", b"a", 1]
+    assert client.wait(FOLLOWER_WAIT_MS_MAX - 20) == [b"subscribe", b"a", 1]
 
 
 def test_confirmations_keep_their_order_when_the_last_link_breaks(three):
@@ -260,22 +290,6 @@ def test_confirmations_keep_their_order_when_the_last_link_breaks(three):
     send(client, "SUBSCRIBE b")
     three.advance(50)
     assert received(client) == [[b"subscribe", b"a", 1], [b"subscribe", b"b", 2]]
-
-
-def test_the_last_release_is_neither_asked_nor_waited_for(three):
-    link_to = three.frontend.links.get
-
-    def old_link_to(peer):
-        link = link_to(peer)
-        link.protocol = 11
-        return link
-
-    three.frontend.links.get = old_link_to
-    three.link(1, 2)
-    three.link(1, 3)
-    links = SlowLinks(three, 1)
-    assert three.connect().ask("SUBSCRIBE a") == [b"subscribe", b"a", 1]
-    assert CountsQuery not in {type(message) for _, message in links.kept}
 
 
 def test_held_messages_count_against_the_output_limit(three):

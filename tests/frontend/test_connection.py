@@ -4,8 +4,6 @@ replies.
 The replica is replaced by one that only records requests, so the test decides when and how each request is answered.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
@@ -155,7 +153,7 @@ def test_other_clients_are_served_while_a_huge_reply_is_sent(
         pieces = 1
         while client.connection.busy:
             assert other.ask("ping") == Simple("PONG")
-            waiting.pop().go_on()
+            waiting.pop().resume()
             pieces += 1
     assert pieces >= 4
     assert desk.submitted == []
@@ -586,7 +584,7 @@ def test_the_memory_of_a_command_is_released_with_its_reply(desk: Desk, client: 
     cluster.run()
     assert client.connection.can_take_fast_path
     send(client, "get a")
-    client.connection.weigh()
+    client.connection.update_memory_usage()
     desk.take().answer(b"1")
     assert replies(client, 1) == [b"1"]
     assert cluster.frontend.limits.clients_bytes == 0

@@ -1,18 +1,42 @@
 """Statistics, the slow log and the use of keys, in situations that `test_command_matrix.py` does not have."""
 
-from __future__ import annotations
-
-from itertools import count
+import re
+from collections import Counter
+from contextlib import nullcontext
+from functools import partial
+from itertools import count, product
 
 import pytest
 
-from raftkv.commands.replies import OK
+from raftkv.commands.replies import OK, Error
+from raftkv.replica.part import ReplicaContext
 from raftkv.replica.part_ticks import IDLE_INTERVAL_MS
-from tests.support.cluster_nodes import call, call_all
+from raftkv.web.metrics import metrics_of
+from raftkv.wire.peer import ForwardReply
+from tests.support.cluster_nodes import call, call_all, words_of
+from tests.support.extensions import BLOOM
+from tests.support.journals import LowLevelJournal
 from tests.support.moving import SPREAD
 from tests.support.observing import CALL, statistics
+from tests.support.previous_format import previous_format
 
 pytestmark = pytest.mark.long
+
+COUNTER = {"machine_class": "examples.counter:Counter"}
+MACHINES = {
+    "Redis": ({}, "incr a", "strlen a"),
+    "Machine": (COUNTER, "incr a", "get a"),
+    "Machine in a held upgrade": (COUNTER, "incr a", "get a"),
+    "StateMachine": ({"machine_class": "tests.support.journals:LowLevelJournal"}, "add a", "size"),
+    "StateMachine with effects": ({"machine_class": f"{__name__}:WithEffects"}, "add a", "size"),
+    "extension": ({"extension": BLOOM}, "bloom.add a b", "bloom.exists a b"),
+}
+"""Each kind of machine: its flags, a write and a read."""
+
+
+class WithEffects(LowLevelJournal):
+    async def run_effect(self, effect):
+        raise AssertionError("no write has an effect")
 
 
 class Members:
@@ -47,6 +71,50 @@ class Members:
 @pytest.fixture
 def members(make_cluster):
     return Members(make_cluster(voters=3))
+
+
+def call_with_late_replies(cluster, client, *lines):
+    """Like `call_all`. The leader's replies arrive after a follower has applied their entry."""
+    deliver, late = cluster.deliver, []
+
+    def is_late(message):
+        return isinstance(message, ForwardReply) and message.replies
+
+    def delay(sender, sends):
+        late.extend(each for each in sends if is_late(each[1]))
+        deliver(sender, [each for each in sends if not is_late(each[1])])
+
+    cluster.deliver = delay
+    client.send(*map(words_of, lines))
+    cluster.advance(100, step_ms=50)
+    cluster.deliver = deliver
+    deliver(1, late)
+    return [client.wait() for _ in lines]
+
+
+@pytest.mark.parametrize("keeps_up", [True, False], ids=["followers keep up", "followers lag"])
+@pytest.mark.parametrize("machine", MACHINES)
+def test_each_command_counts_once_through_each_member(make_cluster, monkeypatch, machine, keeps_up):
+    flags, write, read = MACHINES[machine]
+    with previous_format() if "held" in machine else nullcontext():
+        cluster = make_cluster(voters=3, **flags).open_all()
+        assert (cluster.replicas[1].system_machine.format == 12) == ("held" in machine)
+        monkeypatch.setattr(ReplicaContext, "keeps_up", lambda *_: keeps_up)
+        clients = [cluster.connect(resp3=True, at=member) for member in cluster.replicas]
+        session, numbers, sent = call(clients[0], "RAFT.SESSION OPEN"), count(1), Counter()
+        for client, send in product(clients, (call_all, partial(call_with_late_replies, cluster))):
+            once = f"RAFT.ONCE {session} {next(numbers)} {write}"
+            for lines in ([write], [read], [read] * 3, [write] * 5, [write, read] * 2, ["multi", write, read, "exec"]):
+                assert not any(isinstance(reply, Error) for reply in send(client, *lines))
+                sent.update(line.split()[0] for line in lines)
+            assert not isinstance(send(client, once)[0], Error)
+            sent[write.split()[0]] += 1
+        cluster.advance(100)
+        counted = statistics(call(client, "INFO commandstats") for client in clients)
+    assert {name: counted[name] for name in sent} == sent
+    metrics = "".join(metrics_of(client.connection.frontend) for client in clients)
+    executed = re.findall(r"(?m)^raftkv_commands_executed_total (\d+)", metrics)
+    assert sum(map(int, executed)) == sent.total() - sent["multi"] - sent["exec"]
 
 
 def test_members_that_share_an_entry_count_only_their_own_clients(members):

@@ -7,9 +7,7 @@ import pytest
 from raftkv.commands.replies import OK
 from raftkv.frontend.parts.pubsub import ordering, publishing, send_queue
 from raftkv.settings import DEFAULTS
-from raftkv.wire.peer import MessagesBeforeForward, MessagesBeforeReply, Publications, PublicationsDelivered
-from tests.support.bad_members import fill
-from tests.support.cluster import FakeLinks
+from raftkv.wire.peer import Publications, PublicationsDelivered
 from tests.support.redis_server import RespConnection, start_redis_server
 
 pytestmark = pytest.mark.slow
@@ -280,7 +278,7 @@ def test_entries_that_replace_stored_ones_publish_after_a_restart(three):
     three.open(1)
     subscriber = subscribed(three, 1)
     three.connect(at=2).ask(f"EVAL {TELL} 0 1")
-    assert three.replicas[2].applied <= three.replicas[1].group.stored_index
+    assert three.replicas[2].applied <= three.replicas[1].replica_context.stored_index
     three.cut_off_only(set())
     assert received(subscriber) == ["1"]
 
@@ -328,22 +326,6 @@ def test_a_member_that_stops_waits_until_its_messages_are_confirmed(three):
     release()
     three.advance(500)
     assert not three.frontend.has_work_in_flight
-
-
-def test_a_member_of_the_last_release_gets_no_message_twice_and_no_new_frame(three, monkeypatch):
-    get = FakeLinks.get
-    monkeypatch.setattr(FakeLinks, "get", lambda *arguments: vars(link := get(*arguments)).update(protocol=11) or link)
-    three.link(2, 1)
-    three.replicas[1].group.links.protocols[2] = three.replicas[2].group.links.protocols[1] = 11
-    fill(three, 2)
-    sent, publisher = [], three.connect(at=2)
-    hold_back(three, lambda sender, receiver, message: {sender, receiver} == {1, 2} and sent.append(message))
-    publisher.pipeline("PUBLISH c 1", f"EVAL {TELL} 0 2")
-    three.advance(10)
-    three.link(2, 1)
-    three.advance(10)
-    assert [len(each.messages) for each in sent if isinstance(each, Publications)] == [1]
-    assert not {MessagesBeforeForward, MessagesBeforeReply} & set(map(type, sent))
 
 
 # ---- in order

@@ -1,7 +1,5 @@
 """Some replies of a pipeline are known at once, others come later. All are sent in the order of the commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.commands.replies import OK, Simple

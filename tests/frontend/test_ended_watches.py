@@ -1,7 +1,5 @@
 """Watches that have ended leave the replicated table, and so do not evict live ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK

@@ -3,8 +3,6 @@
 LISTEN waits until somebody rings. RING serves all clients that listen, at any member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

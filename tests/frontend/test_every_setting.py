@@ -1,8 +1,6 @@
 """No value of a setting ends a member. Every setting that CONFIG SET changes gets usual and extreme values, while the
 members work with keys of all types. A new setting is tried by itself."""
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Callable, Iterator
 

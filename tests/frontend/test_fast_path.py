@@ -1,7 +1,5 @@
 """The commands that several clients send in one pass become one request. Each client gets its own reply."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
@@ -110,7 +108,7 @@ def test_short_pipelines_and_single_commands_become_one_request(desk: Desk, clus
     assert clients[3].connection.last_command == b"set"
 
 
-def test_other_pipelines_take_the_usual_way(desk: Desk, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_other_pipelines_take_the_slow_path(desk: Desk, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """They have a command of the connection, a long one, or one that does not exist."""
     monkeypatch.setattr(fast_path, "COST_MAX", -1)
     clients = idle(cluster, 3)

@@ -44,7 +44,7 @@ def test_a_follower_takes_no_turn_for_its_sync(cluster, client):
 def test_a_follower_is_told_of_the_commit_although_its_write_has_waited(cluster):
     client, leader = cluster.connect(at=2), cluster.replicas[1]
     client.post([b"SET", b"a", b"1"])
-    while not leader.group.pending:
+    while not leader.replica_context.pending:
         cluster.event_loop._pass(0.0)
         cluster.turn(2)
     leader.node.has_commit_to_tell = True
@@ -59,4 +59,4 @@ def test_a_hung_disk_is_noticed_under_quick_writes(cluster, client):
     for _ in range(0, UNACKNOWLEDGED_MS_MAX + DEFAULTS.raft.heartbeat_interval_ms, 50):
         assert client.ask("SET a 1") == OK
         cluster.advance(50)
-    assert cluster.replicas[1].group.lagging == {2}
+    assert cluster.replicas[1].replica_context.lagging == {2}

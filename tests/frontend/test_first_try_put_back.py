@@ -251,7 +251,7 @@ def test_a_member_that_catches_up_from_a_snapshot_knows_the_purge(make_cluster, 
     assert len({replica.machine.state_hash() for replica in cluster.replicas.values()}) == 1
 
 
-def test_entries_of_older_versions_record_nothing(make_cluster):
+def test_entries_of_older_versions_record_nothing(make_cluster, any_machine_version):
     cluster = make_cluster(voters=3, version=ALL_POPS_SINCE - 1)
     cluster.connect().pipeline("RPUSH q a", "EXPIRE q 100")
     assert put_back_after(cluster, "DEL q").pipeline("LRANGE q 0 -1", "TTL q") == [[b"a"], -1]

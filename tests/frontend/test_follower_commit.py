@@ -1,7 +1,5 @@
 """What commands and tools see of a write that a follower has acknowledged, while the leader has not committed it."""
 
-from __future__ import annotations
-
 from contextlib import closing, contextmanager
 
 import pytest

@@ -44,6 +44,16 @@ def test_moves_run_only_at_the_automatic_limit(make_cluster, fill, is_automatic)
     assert cluster.replayed(1).machine.state_hash() == cluster.replicas[2].machine.state_hash()
 
 
+@pytest.mark.parametrize("is_automatic", [True, False])
+@pytest.mark.parametrize("line", ["ZMOVE a b MIN", "BZMOVE a b MIN 0", "ZMOVEMEMBER a b MEMBERS 1 job"])
+def test_so_do_moves_between_sorted_sets(make_cluster, fill, is_automatic, line):
+    cluster = make_cluster()
+    client = cluster.connect()
+    client.ask("ZADD a 1 job")
+    fill(cluster, is_automatic=is_automatic)
+    assert is_out_of_memory(client.ask(line)) is not is_automatic
+
+
 def test_a_move_runs_in_a_transaction_and_for_a_blocked_client(make_cluster, fill):
     cluster = make_cluster()
     client, worker = cluster.connect(), cluster.connect()

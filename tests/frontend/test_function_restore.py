@@ -1,7 +1,5 @@
 """FUNCTION RESTORE of many libraries: other clients are served while they are translated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,8 +1,6 @@
 """Replies that are too long to be encoded in one step, in EXEC and from another member. test_connection.py tests all
 other replies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 from random import Random
@@ -176,7 +174,7 @@ def test_the_leader_answers_a_member_that_gets_no_entries(follower: Cluster) -> 
 
 def test_a_reply_that_fits_into_no_message_is_an_error(follower: Cluster) -> None:
     for replica in follower.replicas.values():
-        replica.follow_settings(replace(replica.group.settings, frame_bytes_max=FRAME_SLACK_BYTES + 1000))
+        replica.follow_settings(replace(replica.replica_context.settings, frame_bytes_max=FRAME_SLACK_BYTES + 1000))
     client = follower.connect()
     assert client.pipeline("LRANGE l 0 89", "LRANGE l 90 -1") == [Error(REPLY_TOO_LARGE.text), ITEMS[90:]]
 

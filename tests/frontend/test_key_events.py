@@ -1,7 +1,5 @@
 """Keyspace notifications reach the subscribers of each member, and cost nothing while there are none."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A replica may answer each question about keys with "not here". The front end then takes the ordinary way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,13 +9,13 @@ import trio.testing
 
 from raftkv.commands.command import Kind
 from raftkv.frontend.calls import Calls
-from raftkv.replica.machine_view import KeyView
+from raftkv.replica.machine_info import KeyQueries
 from raftkv.replica.request import Request
 from tests.support.cluster import Cluster
 
 
 class Elsewhere:
-    """Replaces a `KeyView`."""
+    """Replaces a `KeyQueries`."""
 
     are_outdated = False
 
@@ -58,7 +56,7 @@ def submitted(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> list[tuple[K
 
 def test_all_questions_are_covered(cluster: Cluster) -> None:
     keys = cluster.frontend.replica.keys
-    assert isinstance(keys, KeyView)
+    assert isinstance(keys, KeyQueries)
     assert {name for name in dir(keys) if name[0] != "_"} - {"limit_to"} == {
         name for name in dir(Elsewhere) if name[0] != "_"
     }

@@ -3,12 +3,15 @@
 from functools import partial
 from random import Random
 
+import msgspec
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.machine.internal_commands import exec_command
 from raftkv.machine.undo import WRITES_UNDONE
 from raftkv.redis import undoing
 from raftkv.redis.engine.limits import NOTHING_WRITTEN
+from raftkv.redis.pinning import next_pin
 from raftkv.sharding.transactions import limits
 from raftkv.sharding.transactions.sequencer import Sequencer
 from tests.redis_machine.casework import words
@@ -68,6 +71,10 @@ def transaction(*commands):
 
 def execute(client, *commands):
     return call_all(client, transaction(*commands))[-1]
+
+
+def configure(client, setting, value):
+    assert call_all(client, [[b"CONFIG", b"SET", setting.encode(), value.encode()]]) == [OK]
 
 
 def check_members(cluster, client, new_keys=0):
@@ -240,6 +247,46 @@ def test_the_commit_has_the_time_and_the_random_numbers_of_the_vote(sharded, cha
     assert 0 < committed < 30
     assert client.ask("MGET {a}count {b}count") == [b"%d" % committed] * 2
     check_members(cluster, client, new_keys=2)
+
+
+MANY_WRITES = "for i = 1, 100 do redis.call('SET', '{a}other', i) end"
+
+
+@pytest.mark.parametrize(
+    ("steps_max", "stream", "setting", "value", "write"),
+    [
+        (0, "", "script-steps-max", "2000", "for _ = 1, 20000 do end"),
+        (0, "", "json-values-max", "2", "redis.call('JSON.SET', '{a}doc', '$', '[1, 2, 3]')"),
+        (1000, "", "notify-stream", "changes *", MANY_WRITES),
+        (1000, "changes none", "notify-stream", "changes *", MANY_WRITES),
+    ],
+)
+def test_the_commit_has_the_limits_of_the_vote(sharded, monkeypatch, steps_max, stream, setting, value, write):
+    cluster, client = sharded
+    configure(client, "script-steps-max", str(steps_max))
+    configure(client, "notify-stream", stream)
+    argv = script(f"redis.call('INCR', KEYS[1]) {write} return redis.call('INCR', KEYS[1])")
+
+    on_vote, votes = Sequencer._on_vote, []
+    with monkeypatch.context() as patch:
+        patch.setattr(Sequencer, "_on_vote", lambda *vote: votes.append(vote))
+        client.post(*transaction(ELSEWHERE, argv))
+        cluster.advance(20)
+        configure(cluster.connect(), setting, value)
+        cluster.advance(20)
+    assert votes
+    assert (int(value) if value.isdigit() else value.encode()) in cluster.replicas[4].machine.settings().values()
+    for vote in votes:
+        on_vote(*vote)
+    assert [client.wait() for _ in range(4)][-1] == [1, 2]
+    assert says(execute(client, ELSEWHERE, argv), NOTHING_WRITTEN)
+    assert client.ask("MGET {a}count {b}count") == [b"2", b"1"]
+
+
+def test_a_pin_has_the_bytes_of_0_17_until_the_upgrade_is_finalized(make_cluster):
+    keyspace = make_cluster(voters=3, version=19).replicas[1].machine.keyspace
+    *_, pin = msgspec.msgpack.decode(exec_command([], {}, [], next_pin(keyspace, seed=1))[1])
+    assert len(pin) == 5
 
 
 def post_together(cluster, *transactions):

@@ -1,7 +1,5 @@
 """Newer commands where more than the machine is concerned: clients that wait, caches, rights and cluster clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

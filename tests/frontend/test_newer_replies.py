@@ -1,7 +1,5 @@
 """Connections, settings and counters as in Redis 8.8 and Valkey 9.1, where these differ from Redis 7.0."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
@@ -223,3 +221,13 @@ def test_a_pause_of_writes_lets_scripts_without_writes_pass(three: Cluster) -> N
 
 def test_info_counts_the_passes_of_the_event_loop(client: Client) -> None:
     assert int(info(client)["eventloop_cycles"]) < int(info(client)["eventloop_cycles"])
+
+
+def test_the_key_of_pfmerge_without_sources(client: Client) -> None:
+    assert client.ask("COMMAND GETKEYS PFMERGE p") == [b"p"]
+
+
+def test_settings_cut_the_entries_of_the_slow_log(client: Client) -> None:
+    client.ask("CONFIG SET slowlog-log-slower-than 0 slowlog-entry-max-argc 3 slowlog-entry-max-string-len 5")
+    client.ask("RPUSH longlist a b c")
+    assert client.ask("SLOWLOG GET 1")[0][3] == [b"RPUSH", b"longl... (3 more bytes)", b"... (3 more arguments)"]

@@ -3,8 +3,6 @@
 ``python -m tests.frontend.test_no_way_around_users 20000 7`` sends 20,000 commands, made from seed 7.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """A state machine may hold a `RedisMachine`, or derive from it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What all parts have in common: they sleep without work, and they take over clients from the last incarnation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

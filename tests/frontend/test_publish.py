@@ -1,7 +1,5 @@
 """Publish/subscribe: which messages subscribers get at every member, and the replies of PUBLISH and PUBSUB."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
@@ -129,6 +127,18 @@ def test_publishers_do_not_wait_long_for_a_member_that_is_down(make_cluster: Cal
     cluster.advance(JOINING_MS)
     assert publisher.receive() == 0
     assert publisher.ask("PUBLISH news x") == 0
+
+
+@pytest.mark.parametrize("down", [2, pytest.param(4, marks=pytest.mark.long)], ids=["own shard", "other shard"])
+def test_the_first_message_does_not_wait_for_a_member_that_fails_later(make_cluster, down: int) -> None:
+    cluster = make_cluster(voters=3)
+    if down == 4:
+        cluster.add_group(2, [4])
+    cluster.advance(JOINING_MS + 500, step_ms=100)
+    cluster.kill(down)
+    publisher = cluster.connect()
+    publisher.send([b"PUBLISH", b"news", b"x"])
+    assert publisher.receive() == 0
 
 
 def test_a_message_reaches_a_subscriber_that_the_publisher_does_not_know(

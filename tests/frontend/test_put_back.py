@@ -1,9 +1,13 @@
 """A job is popped for a worker that is gone, and the worker's member hears of it only after other commands."""
 
+from unittest import mock
+
 import pytest
 
 from raftkv.commands.replies import OK
+from raftkv.frontend.parts.blocking.put_backs import PutBacks
 from raftkv.redis.engine import deliveries
+from raftkv.redis.engine.versions import FORGOTTEN_PURGES_SINCE, NEWEST
 from raftkv.redis.machine import RedisMachine
 from tests.support.moving import SPREAD
 
@@ -87,6 +91,31 @@ def test_a_queue_in_another_shard(cluster, lines, left):
     worker.connection.close("test")
     cluster.run()
     assert cluster.connect().ask("LRANGE q 0 -1") == left
+
+
+@pytest.mark.parametrize("ending", ["PING", "DEL q"])
+@pytest.mark.parametrize(("version", "left"), [(FORGOTTEN_PURGES_SINCE - 1, []), (NEWEST, [b"a"])])
+def test_a_queue_that_returns_to_its_earlier_shard(make_cluster, ending, version, left):
+    """A record from before the queue moved away must not refuse the job, but old entries replay as they did."""
+    cluster = make_cluster(voters=3, version=version)
+    cluster.add_group(2, [4])
+    client = cluster.connect()
+    client.pipeline("RPUSH q old", "BLPOP q 0", ending)
+    assert client.ask("RAFT.GROUP MOVE 0 2") == OK
+
+    worker = cluster.connect(at=2)
+    worker.send(b"BLPOP q 0".split())
+    put_backs = []
+    with mock.patch.object(PutBacks, "submit", lambda *call: put_backs.append(call)):
+        client.post(b"RPUSH q a".split())
+        cluster.step()
+        worker.connection.close("test")
+        assert client.wait() == 1
+        assert client.ask("RAFT.GROUP MOVE 0 1") == OK
+    [call] = put_backs
+    PutBacks.submit(*call)
+    cluster.advance(300)
+    assert client.ask("LRANGE q 0 -1") == left
 
 
 def test_a_snapshot_has_the_deliveries(cluster):

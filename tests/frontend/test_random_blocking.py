@@ -34,7 +34,7 @@ pytestmark = pytest.mark.long
 
 QUEUES = [
     ("RPUSH {key} {job}", ["BLPOP {key} {s}", "BRPOP {key}:empty {key} {s}", "BLMOVE {key} {key}:done LEFT LEFT {s}"]),
-    ("ZADD {key} 1 {job}", ["BZPOPMIN {key} {s}", "BZMPOP {s} 1 {key} MAX"]),
+    ("ZADD {key} 1 {job}", ["BZPOPMIN {key} {s}", "BZMPOP {s} 1 {key} MAX", "BZMOVE {key} {key}:done MIN {s}"]),
     (
         "XADD {key} * job {job}",
         ["XREADGROUP GROUP g c COUNT 1 BLOCK {ms} STREAMS {key} >"] * 3 + ["XREAD BLOCK {ms} STREAMS {key} $"],
@@ -76,7 +76,7 @@ class QueueSessions(Sessions):
             self._pushed.update(jobs)
 
     def count_jobs(self):
-        replies = yield [f"LRANGE {KEY} 0 -1", f"LRANGE {KEY}:done 0 -1", f"ZRANGE {KEY} 0 -1"]
+        replies = yield [f"{name} {key} 0 -1" for name in ("LRANGE", "ZRANGE") for key in (KEY, f"{KEY}:done")]
         assert self._delivered
         assert not self._pushed - self._delivered - set(re.findall(r"job-\d+", repr(replies))), "lost"
 
@@ -250,7 +250,10 @@ def test_more_seeds():
             (FastPath._add_blocking, "once(client, spec, argv, wait_ms)", "once(client, spec, argv, 1)"),
             "answered early",
         ),
-        ((machine._run_and_serve, "serving.go_on()", "position + 1 < len(commands) or serving.go_on()"), "overtaken"),
+        (
+            (machine._run_and_serve, "serving.serve_ready()", "position + 1 < len(commands) or serving.serve_ready()"),
+            "overtaken",
+        ),
         ((WaitingQueue.could_be_overtaken, "bool(self._follow_ups)", "False"), "overtaken"),
         ((WaitingQueue._take, "in queue.clients:", "in queue.clients[::-1]:"), "overtaken"),
     ],

@@ -66,7 +66,7 @@ class WatchRun(Run):
 
     def change_faults(self):
         super().change_faults()
-        for leader in [each for each in self.cluster.replicas.values() if each.group.may_propose]:
+        for leader in [each for each in self.cluster.replicas.values() if each.replica_context.may_propose]:
             if leader.machine.__raftkv_watches__.unlogged and self.chance.random() < 0.3:
                 self.counts["failover"] += 1
                 leader.node.transfer_leadership(self.chance.choice(sorted(leader.node.peers)))

@@ -1,7 +1,5 @@
 """Sends every command that has a `request_policy` to each node of a real Redis Cluster and of raftkv, and compares."""
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 from hashlib import sha1

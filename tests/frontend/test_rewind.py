@@ -7,12 +7,11 @@ from raftkv.errors import CommandError, Unsupported
 from raftkv.machine.interface import ReadContext, StateMachine
 from raftkv.redis.extensions.views.live import LiveView
 from raftkv.redis.machine import RedisMachine
-from raftkv.replica.state import ReplicatedState
 from raftkv.testing import Harness
 from tests.support.limits import use_tables_above
 from tests.support.moving import Moving
 from tests.support.replies import says
-from tests.support.undos import is_undone, state_of, stopped
+from tests.support.undos import is_undone, state_of, stopped, take_snapshots
 
 
 @pytest.fixture(params=["without a snapshot", "with a snapshot"])
@@ -23,13 +22,6 @@ def cluster(request, make_cluster):
     if cluster.does_jobs:
         take_snapshots(cluster)
     return cluster
-
-
-def take_snapshots(cluster) -> None:
-    for replica in cluster.replicas.values():
-        replica.snapshots.request(replica.applied)
-    cluster.advance(100)
-    assert all(replica.snapshots.newest for replica in cluster.replicas.values())
 
 
 def assert_equal(cluster) -> None:
@@ -163,24 +155,27 @@ def test_a_restart_and_a_catch_up_agree(cluster):
     assert cluster.connect(at=3).ask("DIRTYGET k") == b"4"
 
 
-def test_a_replay_with_many_undos_is_linear(make_cluster, monkeypatch):
+def test_a_replay_with_many_undos_rewinds_once_for_each_and_copies_no_state(make_cluster, monkeypatch):
     cluster = make_cluster()
     client = cluster.connect()
     for _ in range(30):
         assert is_undone(client.call(*stopped()))
         client.ask("INCR k")
-    applied, apply = [], ReplicatedState.apply
-    monkeypatch.setattr(ReplicatedState, "apply", lambda *a, **k: applied.append(a[1].index) or apply(*a, **k))
     before = state_of(cluster.replicas[1])
     cluster.restart(1)
+    state, rewinds, copies = cluster.replicas[1].state, [], []
+    rewind, snapshot = state.rewind, RedisMachine.snapshot
+    state.rewind = lambda undone: rewinds.append(undone) or rewind(undone)
+    monkeypatch.setattr(RedisMachine, "snapshot", lambda machine: copies.append(machine) or snapshot(machine))
     while cluster.replicas[1].applied < before[0]:
         cluster.replicas[1].node.log.commit = before[0]
         cluster.replicas[1].apply()
+    assert len(rewinds) == 30
+    assert len(copies) <= 1, "only the snapshot for the disk"
     assert state_of(cluster.replicas[1]) == before
-    assert max(map(applied.count, applied)) == 3
 
 
-def test_a_rewind_replays_the_entries_of_0_16_as_they_were(make_cluster):
+def test_a_rewind_replays_the_entries_of_0_16_as_they_were(make_cluster, any_machine_version):
     cluster = make_cluster(voters=3, version=18)
     client = cluster.connect()
     reply = client.call(*stopped())

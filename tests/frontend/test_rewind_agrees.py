@@ -119,7 +119,7 @@ def outcomes(monkeypatch):
 @pytest.mark.long
 @pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize("seed", range(3))
-def test_members_agree(make_cluster, monkeypatch, outcomes, seed, shards):
+def test_members_agree(make_cluster, monkeypatch, any_machine_version, outcomes, seed, shards):
     chance = Random(seed)
     limit_cases.lower_limits(monkeypatch)
     monkeypatch.setattr(Snapshots, "shorten_replay", lambda _self: None)

@@ -127,15 +127,6 @@ def test_a_cross_shard_transaction_is_covered(make_cluster, at):
     assert sorted(each.items[1] for each in pushed(reader)) == [[b"{a}x"], [b"{b}x"]]
 
 
-def test_a_held_upgrade_logs_no_wrapper(make_cluster):
-    cluster = make_cluster(voters=3, version=18)
-    reader = cluster.connect(resp3=True)
-    assert reader.pipeline("CLIENT TRACKING on", f"EVAL {READ} 1 k") == [OK, [None, b"k"]]
-    entries = cluster.stores[1].read(1, cluster.replicas[1].applied, bytes_max=1 << 30)
-    assert [b"WITHREADS" in entry.data for entry in entries if b"hidden" in entry.data] == [False]
-    assert pushed(reader) == []
-
-
 @pytest.mark.long
 @pytest.mark.deep
 def test_redis_8_sends_the_same_invalidation():

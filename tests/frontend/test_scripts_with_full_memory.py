@@ -1,7 +1,5 @@
 """Above maxmemory, a script fails only if its first write needs memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Error

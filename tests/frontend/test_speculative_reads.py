@@ -1,7 +1,5 @@
 """Scripts that write nothing, and WATCHes, take no log entry."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
 """DIRTYGET with MAXLAG, and RAFT.STALENESS: a member never claims that its data is newer than it is."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """What INFO, SLOWLOG and LATENCY tell, also beside a real redis-server."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Scripts, functions and extensions count subscribers as plain commands do, and every member stores the same counts."""
 
-from __future__ import annotations
-
 import io
 from contextlib import ExitStack
 from hashlib import sha1
@@ -243,8 +241,7 @@ def test_a_member_that_catches_up_from_a_snapshot_has_the_counts(make_cluster):
     assert call(cluster.connect(at=3), f"EVAL_RO {RUN} PUBSUB NUMSUB c") == [b"c", 2]
 
 
-def test_a_held_upgrade_stores_no_counts(make_cluster):
-    """A member of the last release executes the same scripts, and replies 0."""
+def test_entries_of_0_16_store_no_counts(make_cluster, any_machine_version):
     cluster = opened(make_cluster(voters=2, version=18))
     subscriber(cluster, 2)
     client = cluster.connect()
@@ -301,7 +298,7 @@ def machine_with(counts):
 def test_snapshots_have_the_counts_of_their_beginning_and_exports_have_none(tmp_path):
     client = machine_with({b"%d*" % number: 1 for number in range(700)})
     client.call(b"SET", b"a", b"1")
-    assert export(backup_of(client, tmp_path / "backup"), io.BytesIO(), lambda _: None) == 1
+    assert export(backup_of(client, tmp_path / "backup"), io.BytesIO(), lambda _: None).keys == 1
     before, slices = (client.machine.state_hash(), sum(client.machine.digests())), client.machine.snapshot()
     first = next(slices)
     client.call(*updating(NameKind.PATTERN, {b"*": 5}, [b"0*"]))

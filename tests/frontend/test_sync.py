@@ -1,7 +1,5 @@
 """SYNC and its relatives, as far as no file is needed. tests/integration/test_migration.py makes real copies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftkv.commands.replies import OK, Error

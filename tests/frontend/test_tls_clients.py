@@ -1,7 +1,5 @@
 """Clients with TLS at the client port: who is let in, what the others are told, and that handshakes harm nobody."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import socket
@@ -140,7 +138,7 @@ def test_a_client_with_a_certificate_is_served(
 def test_certificates_of_the_manual(
     tmp_path: Path, connect: Connect, monkeypatch: pytest.MonkeyPatch, has_usage: bool
 ) -> None:
-    """They suit clients that check as strictly as Python 3.13. raftkv's own client also takes a CA without
+    """They suit clients that check as strictly as Python. raftkv's own client also takes a CA without
     `keyUsage`, as many tools make it."""
     manual = (Path(__file__).parents[2] / "docs/operations/security.md").read_text()
     commands = manual.split("```sh\n")[1].partition("```")[0]

@@ -1,7 +1,5 @@
 """RAFT.TOPKEYS at one member."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.keys import hash_slot

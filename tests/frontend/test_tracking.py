@@ -1,7 +1,5 @@
 """CLIENT TRACKING: clients hear when a key changes that they have read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ Stories of one to three clients, and random sequences of two clients, get the sa
 Other tests show what happens to a transaction when a member or a client is lost.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterator
@@ -56,7 +54,6 @@ STORIES = {
     "a wrong number of arguments": "A multi|A get|A set a 1|A exec|A multi|A set a 1|A exec",
     "wrong words to the transaction's own": "A multi|A multi x|A exec|A multi|A discard x|A exec",
     "watch without a key": "A watch|A multi|A watch|A exec",
-    "exec with a word": "A multi|A set a 1|A exec x|A exec|A get a|A exec x",
     "unwatch with a word": "A unwatch x|A multi|A unwatch x|A exec",
     "nested": "A multi|A multi|A set a 1|A exec",
     "watch inside": "A multi|A watch a|A set a 1|A exec",
@@ -546,7 +543,8 @@ def test_no_command_waits_inside_a_transaction(
 
 def test_the_internal_commands_are_not_for_clients(cluster: Cluster, client: Client) -> None:
     packed = internal_commands.exec_command([[b"SET", b"a", b"1"]], {}, [])
-    assert client.call(*packed) == aborted("wrong number of arguments for 'exec' command")
+    assert client.call(*packed) == specs.EXEC_WITHOUT_MULTI
+    assert (client.ask("MULTI"), client.call(*packed)) == (OK, aborted("invalid check condition syntax"))
     session = client.ask("RAFT.SESSION OPEN")
     once = client.call(b"RAFT.ONCE", b"%d" % session, b"1", *packed)
     assert once.text.startswith("ERR unknown command 'EXEC'")

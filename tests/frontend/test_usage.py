@@ -1,7 +1,5 @@
 """COMMANDLOG and HOTKEYS: what single commands cost. CLUSTER SLOT-STATS is in test_commands_cluster.py."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 
@@ -117,6 +115,13 @@ def test_hot_keys_take_bounded_memory_and_cost_nothing_after_their_duration(
     assert cluster.frontend.meter.slow_ns_min == slow_ns_min
 
 
+def test_a_duration_of_0_is_no_limit(cluster: Cluster) -> None:
+    client = cluster.connect(resp3=True)
+    assert client.ask("hotkeys start metrics 1 net duration 0") == OK
+    cluster.advance(1000, 250)
+    assert client.ask("hotkeys get")[0][b"tracking-active"] == 1
+
+
 @pytest.mark.parametrize(("rules", "keys"), [("~app:*", [b"app:1"]), ("%W~*", []), ("~* db=1", [])])
 def test_users_see_only_keys_that_they_may_read(
     cluster: Cluster, client: Client, rules: str, keys: list[bytes]
@@ -139,6 +144,7 @@ def test_users_see_only_keys_that_they_may_read(
         ("metrics 1 x", "METRICS no valid metrics passed. Supported: CPU|NET"),
         ("metrics 2 net net", "METRICS NET defined more than once!"),
         ("metrics 1 cpu count 65", "COUNT must be between 1 and 64"),
+        ("metrics 1 cpu duration -1", "DURATION must be between 0 and 1000000"),
         ("metrics 1 cpu slots 1 1", "SLOTS parameter cannot be used in non-cluster mode"),
         ("metrics 1 cpu count", "syntax error"),
     ],

@@ -1,7 +1,5 @@
 """XREAD and XREADGROUP with BLOCK: clients that wait for entries of streams."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -265,3 +263,14 @@ def test_a_consumer_that_finds_nothing_is_listed_and_not_idle(cluster: Cluster, 
         cluster.advance(300, 100)
         assert consumer.receive() == NULL_ARRAY
     assert cluster.replicas[1].applied - applied <= 8, "most polls write nothing"
+
+
+@pytest.mark.parametrize(
+    "line", ["XREADGROUP GROUP g c BLOCK 0 STREAMS s t u > > >", "XREAD BLOCK 0 STREAMS s t u $ $ $"]
+)
+def test_a_client_gets_all_streams_to_which_a_transaction_has_added(cluster: Cluster, line: str) -> None:
+    producer = cluster.connect()
+    producer.pipeline(*(f"XGROUP CREATE {name} g $ MKSTREAM" for name in "stu"))
+    reader = wait_for(cluster, line)
+    producer.pipeline("MULTI", "XADD u 2-2 a b", "XADD s 1-1 a b", "EXEC")
+    assert reader.wait() == [[b"s", [[b"1-1", [b"a", b"b"]]]], [b"u", [[b"2-2", [b"a", b"b"]]]]]

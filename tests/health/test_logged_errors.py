@@ -26,7 +26,10 @@ PROBLEM_OF = {
 }
 """Log event -> its problem, if that has another name."""
 
-MOMENTARY = {"client_failed", "effect_given_up", "http_failed", "machine_raised", "member_failed", "read_interrupted"}
+MOMENTARY = {
+    *("client_failed", "effect_given_up", "http_failed", "machine_raised", "member_failed"),
+    *("read_interrupted", "write_interrupted"),
+}
 """One request, effect or incarnation has failed, and the next one may succeed."""
 
 

@@ -1,7 +1,5 @@
 """The health rules. Members 1 to 3 are group 1, and 4 to 6 group 2."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.client.running_script import RunningScript
@@ -26,6 +24,7 @@ from tests.support.problem_cases import (
 )
 
 HARMLESS = {
+    "a follower that has missed a new directory": everybody(report(5, uncounted=[6])),
     "new code": everybody(report(5, INFO | {"code_versions": "jobs@2", "code_source_hash": "b"}), info=INFO | CODE),
     "an old partial write": with_info(partial_write_last="script name", partial_write_age_seconds="86400"),
     "an old undo": with_info(partial_write_last="script", partial_write_undone="1", partial_write_age_seconds="600"),
@@ -274,3 +273,11 @@ def test_the_remedy_for_a_full_shard_fits_its_limit_and_its_machine(info, hosts,
 def test_the_remedy_for_a_full_shard_names_fragmentation() -> None:
     [problem] = assess(everybody(report(4, INFO | {"shard_memory_is_full": "1"}))).problems
     assert problem.next_step.endswith("the cause is fragmentation: see docs/operations/memory.md#fragmentation")
+
+
+def test_uncounted_members_are_named_together_with_empty_ones():
+    empty = report(5, INFO | {"unresolved_errors": "data_lost"})
+    [problem] = assess(everybody(report(4, uncounted=[6]), empty)).problems
+    assert (problem.kind, problem.members) == ("data_lost", [5, 6])
+    assert "member 5 (no data) and member 6 (another data directory" in problem.text
+    assert "TOKEN" in problem.next_step

@@ -1,7 +1,5 @@
 """Members exchange health reports. Member 1 is group 1. Members 4 to 6 are group 2, which has the keys with {a}."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.failures import MEMORY_FULL

@@ -1,8 +1,6 @@
 """Send many hostile inputs to three real members, then rushes of long commands from several clients at once, and print
 how long anybody else had to wait: `make hostile`."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

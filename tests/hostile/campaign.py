@@ -9,8 +9,6 @@ write is missing. Then it restarts all members and checks again::
     python -m tests.hostile --seed 1 --inputs 20000
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Fixtures of the hostile tests. A file whose members need other settings or limits has a `cluster` of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

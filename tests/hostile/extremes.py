@@ -9,8 +9,6 @@ same key again and again, patterns full of stars. So a new command is covered as
     argv = extremes.argv(spec)
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Three members on real file systems, which become full: `make test-full-disks`. The mounts need root."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Open-loop load from clients that close their connection after a timeout, and do not retry."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import time

@@ -4,8 +4,6 @@ A rush is a function that sends everything as one client. It uses the keys of `E
 members need `--redis-databases` of DATABASES.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

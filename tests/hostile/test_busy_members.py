@@ -1,8 +1,6 @@
 """A busy member is not a dead member. While its event loop computes, the leader sends liveness heartbeats and stays
 leader."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

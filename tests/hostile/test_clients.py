@@ -1,7 +1,5 @@
 """Real members, and clients that read late, send too much, never log in, or come from another machine."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

@@ -1,7 +1,5 @@
 """The dates of real members are changed while they run."""
 
-from __future__ import annotations
-
 import shutil
 import struct
 import subprocess

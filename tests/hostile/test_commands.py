@@ -1,8 +1,6 @@
 """These commands once froze or killed all members. Now three real members survive them, and serve other clients
 meanwhile."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

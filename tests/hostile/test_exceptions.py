@@ -1,7 +1,5 @@
 """Commands that raise exceptions while real members apply them."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """When the disks are full, writes are refused with a clear error, reads still work, and no member ends. A quota
 simulates small disks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A small part of the campaign of hostile inputs. `make hostile` sends many more, and prints the longest wait."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

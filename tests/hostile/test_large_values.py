@@ -1,7 +1,5 @@
 """Large values cause no election, no error, and no long wait for other clients."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a faulty member with the right secret can do, and what a wrong log entry can do."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

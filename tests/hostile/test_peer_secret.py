@@ -1,7 +1,5 @@
 """The members of a running cluster get a secret one after the other, and lose it again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

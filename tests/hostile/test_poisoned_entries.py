@@ -1,7 +1,5 @@
 """Log entries that kill every member that applies them. The log names such an entry, and an operator can skip it."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from pathlib import Path

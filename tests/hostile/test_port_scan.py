@@ -1,7 +1,5 @@
 """What somebody without password, secret or certificate learns from each port. SECURITY.md has the same as a table."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket
@@ -12,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.version import raftkv_version
+from raftkv.version import VERSION
 from tests.acl.compare_users import TABLE
 from tests.hostile.test_unauthenticated import CHALLENGE_BYTES, HELLO, KNOCK, NONCE, PROOF, message
 from tests.hostile.test_unauthenticated_tls import client_hello
@@ -50,7 +48,7 @@ class Target:
         """Return which facts about the member are in `heard`."""
         [cluster_id] = set(re.findall(r"cluster_id=(\w+)", self.member.log_text()))
         facts = {
-            "version": raftkv_version(),
+            "version": VERSION,
             "cluster": cluster_id,
             "peer port": str(self.member.peer_port),
             "HTTP port": str(self.http_port),

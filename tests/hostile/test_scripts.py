@@ -1,8 +1,6 @@
 """Scripts that try to stop members, to fill their memory, to reach Python's own objects, or to make the members' data
 different."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hostile.test_commands import check_all_serve

@@ -1,8 +1,6 @@
 """Shared settings with real members: they survive a change of the leader and a restart of all members, whatever their
 values are. Also SIGHUP and lost passwords."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

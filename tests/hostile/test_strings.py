@@ -3,8 +3,6 @@
 Each member may use 700 MB. A member that needs more ends, as if the machine had no more memory.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ nothing.
 The messages are written here byte by byte, so that these tests can also run with an older member.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Unauthenticated clients at a client port with TLS. While they do their worst, another client with TLS is served."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -2,8 +2,6 @@
 unauthenticated client connects again as soon as the member ends its connection. The health checks come from the same
 address as the unauthenticated clients."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Fill a server with keys of all types, and compare two servers key by key."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from random import Random

@@ -1,8 +1,6 @@
 """Makes RDB files for tests, also of versions that no server on this machine writes. They are written down from the
 description of the format. The payloads come from tests/redis_machine/rdb/made.py."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Random RDB files, each with a model of its keys."""
 
-from __future__ import annotations
-
 import struct
 from itertools import chain
 from random import Random

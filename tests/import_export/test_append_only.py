@@ -1,7 +1,5 @@
 """Append-only files: of a real redis-server, and handmade ones as other versions write them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import cast

@@ -109,8 +109,8 @@ def test_a_lost_reply_loses_no_key(path, replace):
 @pytest.mark.parametrize(
     ("cluster", "replace", "used"),
     [
-        ({"layout": Layout(spread=frozenset({0, 5}))}, False, set()),
-        ({"layout": Layout(spread=frozenset({0, 5}))}, True, {b"MSET"}),
+        ({"layout": Layout(sharded=frozenset({0, 5}))}, False, set()),
+        ({"layout": Layout(sharded=frozenset({0, 5}))}, True, {b"MSET"}),
         ({"stream": b"changes"}, True, set()),
         ({"settings": {b"script-steps-max": b"1000"}}, False, {b"MSETNX"}),
         ({"settings": {b"client-query-buffer-limit": b"65536"}}, False, set()),

@@ -1,7 +1,5 @@
 """The carrier with a member that loses replies, or executes transactions late. Each INCR counts once."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial

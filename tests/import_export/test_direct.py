@@ -1,7 +1,5 @@
 """The direct way into a private member gives the same outcome as the way through its log."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import struct

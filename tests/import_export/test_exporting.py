@@ -1,7 +1,5 @@
 """Write the snapshot of a machine as an RDB file, and load this file into another machine."""
 
-from __future__ import annotations
-
 import io
 import itertools
 from pathlib import Path
@@ -115,7 +113,7 @@ def test_fields_with_deadlines(
     meta = SnapshotMeta(7, 1, source.time_ms, b"", "redis", 11, "cluster", source.time_ms + DATE_AHEAD_MS)
     output, warnings = io.BytesIO(), list[str]()
     backup = backup_of(source, tmp_path / "backup", meta)
-    assert export(backup, output, lambda _: None, server=server, warn=warnings.append) == 2
+    assert export(backup, output, lambda _: None, server=server, warn=warnings.append).keys == 2
     assert output.getvalue().startswith(header)
     assert [warning in each for each in warnings] == [True]
     assert load(carrier, store(tmp_path, output.getvalue())).is_complete
@@ -126,10 +124,38 @@ def test_fields_with_deadlines(
         assert carrier.call(0, *question) == ([min(each, -1) for each in dates] if server == "older" else dates)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("server", ["redis", "valkey", "older"])
+def test_members_with_deadlines_and_protected_keys(tmp_path: Path, server: TargetServer) -> None:
+    source, carrier = MachineClient(), MachineCarrier()
+    source.date_ahead_ms = carrier.client.date_ahead_ms = DATE_AHEAD_MS
+    members = [b"%d" % number for number in range(1500)]
+    for name, some in ((b"small", members[:2]), (b"large", members)):
+        source.call(b"SADD", name, *some)
+        source.call(b"SEXPIRE", name, b"500", b"MEMBERS", b"1", some[-1])
+    source.call(b"MSET", b"lock", b"1", b"cached", b"1")
+    source.call(b"EXPIRE", b"lock", b"500")
+    for name in (b"lock", b"large"):
+        source.call(b"BLESS", b"SET", name, b"NO-EVICT")
+    output, warnings, is_kept = io.BytesIO(), list[str](), server == "redis"
+    export(backup_of(source, tmp_path / "backup"), output, lambda _: None, server=server, warn=warnings.append)
+    assert output.getvalue().startswith(b"REDIS0017" if is_kept else b"REDIS0010")
+    expected = ["needs Redis 8.12"] if is_kept else ["2 members of sets will never expire", "2 keys will lose"]
+    assert all(part in warning for part, warning in zip(expected, warnings, strict=True))
+    assert load(carrier, store(tmp_path, output.getvalue())).is_complete
+    assert sorted(carrier.call(0, "BLESS", "SCAN", "0", "NO-EVICT")[1]) == ([b"large", b"lock"] if is_kept else [])
+    for name in (b"small", b"large"):
+        question = (b"SPEXPIRETIME", name, b"MEMBERS", b"1500", *members)
+        dates = source.call(*question)
+        assert carrier.call(0, *question) == (dates if is_kept else [min(each, -1) for each in dates])
+
+
 def test_without_deadlines_of_fields_each_server_can_load_the_file(tmp_path: Path) -> None:
     source = MachineClient()
     source.call(b"HSETEX", b"h", b"EX", b"5", b"FIELDS", b"1", b"listpackex", b"x")
     source.call(b"HPERSIST", b"h", b"FIELDS", b"1", b"listpackex")
+    source.call(b"SADDEX", b"protected", b"EX", b"5", b"MEMBERS", b"1", b"x")
+    source.call(b"SPERSIST", b"protected", b"MEMBERS", b"1", b"x")
     assert exported(backup_of(source, tmp_path / "backup")).startswith(b"REDIS0010")
 
 

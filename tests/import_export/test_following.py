@@ -1,7 +1,5 @@
 """Execute the commands of a source, without a source: its bytes are given to a `Follower`."""
 
-from __future__ import annotations
-
 import ssl
 from functools import partial
 from pathlib import Path
@@ -49,6 +47,8 @@ START = Position(source="redis://old:6379", history="h", offset=1000)
         ("RESTORE k 0 data REPLACE", "RESTORE k 0 data REPLACE"),
         ("RESTORE-ASKING k 7 data replace", f"RESTORE k {SLEEP_MS + NOW_MS + 7} data REPLACE ABSTTL"),
         ("RESTORE k 7 data ABSTTL FREQ 3", f"RESTORE k {SLEEP_MS + 7} data FREQ 3 ABSTTL"),
+        ("sexpire s 7 MEMBERS 1 m", f"SPEXPIREAT s {SLEEP_MS + NOW_MS + 7000} MEMBERS 1 m"),
+        ("SADDEX s MEMBERS 2 PX 1 PXAT 7", f"SADDEX s MEMBERS 2 PX 1 PXAT {SLEEP_MS + 7}"),
         ("hexpire h 7 LT FIELDS 1 f", f"HPEXPIREAT h {SLEEP_MS + NOW_MS + 7000} LT FIELDS 1 f"),
         ("HSETEX h FIELDS 1 PX 1 PXAT 5", f"HSETEX h FIELDS 1 PX 1 PXAT {SLEEP_MS + 5}"),
         ("HGETEX h EXAT 7 FIELDS 1 f", f"HGETEX h PXAT {SLEEP_MS + 7000} FIELDS 1 f"),
@@ -193,6 +193,17 @@ def test_the_source_decides_when_fields_expire() -> None:
     assert followed("HPEXPIRETIME", "h", "FIELDS", "3", "ends", "renewed", "lasts", database=2) == [-2, late, -1]
     assert followed("HPEXPIRETIME", "h", "FIELDS", "600", *many.split()[::2], database=2) == [late] * 600
     assert followed("HPEXPIRETIME", "dumped", "FIELDS", "1", "f") == [late]
+    assert followed.follower.report.is_complete
+
+
+def test_the_source_decides_when_members_expire() -> None:
+    followed, late = Followed(), 9_999_999_999_999
+    followed.send("SADDEX s MEMBERS 2 ends renewed PXAT 5", f"SPEXPIREAT s {late} MEMBERS 1 renewed", "SADD s lasts")
+    followed.send("BLESS SET s NO-EVICT")
+    assert followed("SCARD", "s") == 3
+    trio.run(followed.follower.finish)
+    assert followed("SPEXPIRETIME", "s", "MEMBERS", "3", "ends", "renewed", "lasts") == [-2, late, -1]
+    assert followed("BLESS", "GET", "s") == [b"NO-EVICT"]
     assert followed.follower.report.is_complete
 
 
@@ -483,7 +494,7 @@ async def test_valkey_is_told_which_copies_can_be_read(tmp_path: Any) -> None:
         link = ReplicaLink(SourceAddress("127.0.0.1", port, "", "", False), str(tmp_path), "", 0)
         nursery.start_soon(link.run)
         await link.spool.read()
-    assert asked[0] == [b"REPLCONF", b"version", b"9.0.0"]
+    assert asked[0] == [b"REPLCONF", b"version", b"9.2.0"]
     assert link.copy is not None
     assert Path(link.copy.path).read_bytes() == copy
 

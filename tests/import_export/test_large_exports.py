@@ -55,7 +55,7 @@ def random_stream(random):
 
 def file_and_warnings(backup):
     output, warnings = io.BytesIO(), []
-    assert exporting.export(backup, output, lambda _: None, warn=warnings.append) == 1
+    assert exporting.export(backup, output, lambda _: None, warn=warnings.append).keys == 1
     return output.getvalue(), warnings
 
 

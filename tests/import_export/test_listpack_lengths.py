@@ -1,5 +1,6 @@
 """Elements whose lengths servers store differently in listpacks (`raftkv/redis/rdb/listpack.py`)."""
 
+import shutil
 import subprocess
 from contextlib import closing
 from functools import partial
@@ -13,6 +14,7 @@ from raftkv.redis.rdb import listpack, type_numbers
 from raftkv.redis.rdb.fields import encoded_string
 from raftkv.redis.rdb.payload import with_footer
 from tests.cli.redis_server.data.volume import Volume
+from tests.import_export.files import rdb
 from tests.redis_machine.casework import context
 from tests.support import programs
 from tests.support.forked import run_raftkv
@@ -104,11 +106,20 @@ def test_every_type_goes_there_and_back(tmp_path, name, length):
         for key in keys:
             server("RESTORE", key, 0, payloads[key], "REPLACE")
         assert read(server, keys) == expected
-        _, printed = run_raftkv("export", tmp_path / "export.rdb", "--at", f":{server.port}")
+        code, printed = run_raftkv("export", tmp_path / "export.rdb", "--at", f":{server.port}")
+        assert (code, (tmp_path / "export.rdb").exists()) == (1, True)
         copy = partial(subprocess.check_call, ["redis-cli", "-p", str(server.port), "--rdb", tmp_path / "copy.rdb"])
-        for output in (printed, *(logged_by(server, each) for each in (copy, partial(server, "SAVE"), server.stop))):
+        for output in (printed, logged_by(server, copy)):
             assert [key for key in keys if key in output] == streams
             assert "XDEL of 1-1" in output
+        assert "XDEL" not in logged_by(server, partial(server, "SAVE"))
+        with closing(Volume(tmp_path / "saved")) as saved:
+            shutil.copy(volume / "dump.rdb", saved.path)
+            assert read(saved.redis(*FLAGS, program=program).ready(), keys) == expected
+        assert "XDEL" not in logged_by(server, server.stop)
+        redis = volume.redis(*FLAGS, "--save", "", program=program).ready()
+        assert read(redis, keys) == expected
+        redis.stop()
 
         server = volume.server(*FLAGS).ready()
         for key in streams:
@@ -122,3 +133,27 @@ def test_every_type_goes_there_and_back(tmp_path, name, length):
         for key, payload in payloads.items():
             redis("RESTORE", key, 0, payload, "REPLACE")
         assert read(redis, keys) == expected
+
+
+@pytest.mark.processes
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("fields", "back", "code"),
+    [
+        ({b"redis-ver": b"8.6.3"}, b"\x00\xff\xff", 0),
+        ({b"redis-ver": b"8.10.0"}, b"\x7f\xff", 0),
+        ({b"redis-ver": b"7.2.4", b"valkey-ver": b"9.1.0"}, b"\x7f\xff", 0),
+        ({}, b"\x00\xff\xff", 3),
+    ],
+)
+def test_a_stop_writes_the_form_of_the_imported_file(tmp_path, fields, back, code):
+    auxiliary = (b"\xfa" + encoded_string(name) + encoded_string(text) for name, text in fields.items())
+    with closing(Volume(tmp_path)) as volume:
+        (volume / "dump.rdb").write_bytes(rdb(10, *auxiliary))
+        server = volume.server().ready()
+        for entries in (1, 200):  # a large stream takes another way
+            for _ in range(entries):
+                server("XADD", entries, "*", "field", b"x" * 16_378)
+        assert ("can crash" in server.stop(code).output) == bool(code)
+        assert (volume / "dump.rdb").read_bytes().count(b"x" + back) == 201
+        assert volume.server().ready()("XLEN", 200) == 200

@@ -1,7 +1,5 @@
 """Load RDB files into a machine. A stand-in for the cluster executes each command at once."""
 
-from __future__ import annotations
-
 import gzip
 import lzma
 import struct
@@ -213,8 +211,9 @@ def test_a_half_key_is_deleted(tmp_path: Path) -> None:
     assert len(halves) > 2
     assert carrier.steps[-1].position.half is None
     assert carrier.call(0, "LLEN", "long") == 60_000
+    carrier.call(0, "RPUSH", halves[-1].half[1], "element 0")
     trio.run(delete_half, cast(Carrier, carrier), halves[-1])
-    assert carrier.call(0, "EXISTS", "long") == 0
+    assert carrier.call(0, "KEYS", "*") == [b"long"]
 
 
 @pytest.mark.long

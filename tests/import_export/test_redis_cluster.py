@@ -1,7 +1,5 @@
 """What nodes of a Redis Cluster tell. `tests/integration/test_redis_cluster.py` has real ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.keys import hash_slot

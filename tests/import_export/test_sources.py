@@ -1,7 +1,5 @@
 """Follow real redis-servers. A stand-in for the cluster executes each command at once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A caller at a member's peer port. It is either unauthenticated, or it has the secret and behaves badly."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from typing import Any, Self

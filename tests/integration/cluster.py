@@ -6,8 +6,6 @@ the calling member from its first frame, and then passes or drops the bytes of t
 also delay them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import selectors
@@ -34,6 +32,9 @@ from tests.support.waiting import wait_until as wait_until
 
 PYTHONS = os.environ.get("TEST_PYTHONS", sys.executable).split(":")
 """The members use these in turn. Each must have what raftkv needs."""
+
+RELEASE_PYTHON = os.environ.get("TEST_RELEASE_PYTHON")
+"""If set, members and players with the code of another checkout use this Python. It must have what that code needs."""
 
 
 class ReplyError(Exception):
@@ -118,6 +119,9 @@ class Member:
             # Each member reserves the space of whole segments. With the default size, the tests would take 25 GB.
             env |= {"RAFTKV_STORAGE_SEGMENT_BYTES": "4194304"} | self.env
             argv = [*self._argv, *more]
+            if self.checkout is not None and RELEASE_PYTHON:
+                argv[0] = RELEASE_PYTHON
+                env["PYTHONPATH"] = str(Path(__file__).parents[2])  # for the extensions in tests/
             if argv[:2] == [sys.executable, "-m"] and can_fork(env):
                 self.process = ForkedProcess(argv[2:], log, env, self.id, self.checkout)
             else:
@@ -161,7 +165,7 @@ class Member:
         try:
             with self.client() as client:
                 return client.status()
-        except (OSError, ReplyError):
+        except OSError, ReplyError:
             return None
 
     def has_begun(self) -> bool:

@@ -1,7 +1,5 @@
 """Fixtures: clusters of real processes that many tests share, because starting one takes seconds on a busy machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

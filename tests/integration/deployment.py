@@ -9,8 +9,6 @@
 The code is the text of the module `app`. The load repeats a write that raises a counter and returns its new value.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable, Sequence
@@ -21,8 +19,10 @@ from zlib import crc32
 
 from raftkv.cli.survey import survey
 from raftkv.health.problems import ClusterHealth, Problem
+from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, Member, ReplyError, wait_until
 from tests.support.forked import run_raftkv
+from tests.support.releases import use_release
 
 RECONNECT_S = 0.05
 
@@ -37,24 +37,38 @@ class Deployment(Cluster):
         write: str = "ADD",
         read: str = "GET",
         pause_s: float = 0.03,
+        held_from: str = "",
     ) -> None:
-        """`code`: the flags that load it. `write` and `read`: of the counter. `pause_s`: between a client's writes."""
+        """`code`: the flags that load it. `write` and `read`: of the counter. `pause_s`: between a client's writes.
+        `held_from`: the release that founds the cluster, and whose data format stays in force."""
         super().__init__(directory, 3, "--snapshot-idle-bytes-max", "0", *flags)
         self.code = code
         self.addresses = ",".join(f"{member.id}=127.0.0.1:{member.peer_port}" for member in self)
         self.acknowledged: list[int] = []
         self._directory, self._first_source = directory, source
         self._write, self._read, self._pause_s = write, read, pause_s
+        self._held_from = held_from
         self._clients: list[threading.Thread] = []
         self._load_ends = threading.Event()
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
             stack.push(self.__exit__)
+            if self._held_from:
+                self._found_with_release()
             self.start_all(self._first_source)
             self.start_load()
             stack.pop_all()
         return self
+
+    def _found_with_release(self) -> None:
+        for member in self:
+            use_release(member, check_out(self._held_from))
+        self.start_all(self._first_source)
+        self.ask(self._write)
+        self.stop_all()
+        for member in self:
+            use_release(member, None)
 
     def __exit__(self, *_: object) -> None:
         super().__exit__()

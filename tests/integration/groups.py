@@ -1,7 +1,5 @@
 """Real members in several groups, for tests. `cluster.py` has the members of one group."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

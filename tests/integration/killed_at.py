@@ -9,8 +9,6 @@ The steps cover the life of a snapshot. It is taken (create, write, finish) or c
 It is installed. The log is cut up to it (base, IDENTITY, segments). Older snapshots are deleted (prune).
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -10,8 +10,6 @@ Run it from a checkout of the released commit. The directory then has:
 - read.json: what clients read at the end
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -6,8 +6,6 @@ Run it from a checkout of the released commit. extensions.zip has both data dire
 read.json what clients read at the end. Half of the keys are in snapshots, and half only in the logs.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

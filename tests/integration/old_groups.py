@@ -11,8 +11,6 @@ Run it from a checkout of the released commit. Database 0 is spread. When the me
 groups-log.zip has this state in the logs, and groups-snapshot.zip in the snapshots. Both include the archive.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import sys

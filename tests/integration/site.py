@@ -102,8 +102,7 @@ class Site:
         """Run shell commands, of which only the last may be `systemctl`. Returns the exit code and the output."""
         script, _, systemctl = self.translated(commands, machine).partition("systemctl ")
         prelude = [f'raftkv() {{ PYTHONPATH="{ROOT}" "{sys.executable}" -m raftkv "$@"; }}']
-        if machine == OPERATOR:
-            prelude.append(self.translated(production("Create the cluster").blocks[0]))
+        prelude.append(self.translated(production("Create the cluster").blocks[0]))  # one shell may serve all steps
         done = subprocess.run(
             ["bash", "-euc", "\n".join([*prelude, script])],
             cwd=self.path(machine),

@@ -4,8 +4,6 @@ Use `type` and `wait_shown` in turns. redis-cli throws away everything that was 
 always wait for the prompt first.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

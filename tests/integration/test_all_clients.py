@@ -4,7 +4,7 @@ import pytest
 
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError
-from tests.support.releases import use_release
+from tests.support.releases import LAST_RELEASE, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -19,21 +19,11 @@ def count_workers(operator):
     return operator("CLIENT", "LIST").count(b" name=worker ")
 
 
-def test_members_are_covered_as_soon_as_they_are_upgraded(tmp_path):
+def test_a_member_of_the_last_release_is_covered_until_it_hangs(tmp_path):
     cluster = Cluster(tmp_path, 3)
     first, second, old = cluster
-    use_release(old, check_out("0.16.0"))
+    use_release(old, check_out(LAST_RELEASE))
     with cluster:
-        cluster.wait_linked()
-        with first.client() as operator, worker_at(second), worker_at(old):
-            assert count_workers(operator) == 1
-            with pytest.raises(ReplyError, match="killed 1 client, but member 3 must be upgraded first"):
-                operator("CLIENT", "KILL", "NAME", "worker")
-        assert "bad frame" not in old.log.read_text()
-
-        old.kill()
-        use_release(old, None)
-        old.start()
         cluster.wait_linked()
         with first.client() as operator, worker_at(second), worker_at(old):
             assert count_workers(operator) == 2

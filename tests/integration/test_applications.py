@@ -4,8 +4,6 @@ Each job runs three times: on a real redis-server, which proves that the test as
 a follower.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta

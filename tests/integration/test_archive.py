@@ -1,7 +1,5 @@
 """Real members write an archive, and `raftkv restore` and `raftkv history` go back in it."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from types import SimpleNamespace

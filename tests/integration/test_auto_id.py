@@ -1,7 +1,5 @@
 """Members with `node.id = "auto"` look after themselves (`raftkv/datadir/auto_id.py`). All have the same settings."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

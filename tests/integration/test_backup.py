@@ -1,7 +1,5 @@
 """Backups of a cluster under load, which are restored elsewhere. One test makes a new cluster of a lone survivor."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients that wait, on real members: they are served as by a redis-server, and no job is lost when the leader dies."""
 
-from __future__ import annotations
-
 import re
 import select
 import time

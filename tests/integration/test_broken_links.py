@@ -1,7 +1,5 @@
 """Real members route around a link between two shards that drops all traffic."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Client-side caching as redis-py does it, on three members, across a failover."""
 
-from __future__ import annotations
-
 from itertools import cycle
 from pathlib import Path
 

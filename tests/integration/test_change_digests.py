@@ -1,16 +1,36 @@
-"""Change digests in the files of real members: the archive, skipped entries, and the repair of a divergence."""
+"""Change digests in the files of real members: the archive, skipped entries, and the repair of a divergence.
+
+The upgrade from 0.17.0 is held, so each member executes the writes of the `Machine`."""
+
+from contextlib import contextmanager
 
 import pytest
 
+from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, wait_until
 from tests.support.archives import archives, restored, wait_archived
 from tests.support.forked import run_raftkv
+from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 
 def code(name):
     return "--machine", f"tests.support.edited_code:{name}"
+
+
+@contextmanager
+def held(cluster, *flags):
+    for member in cluster:
+        use_release(member, check_out("0.17.0"))
+    with cluster:
+        ask(cluster.wait_leader(), "OPEN cy")
+        for member in cluster:
+            assert member.terminate() == 0
+        for member in cluster:
+            use_release(member, None)
+            member.start(*flags)
+        yield cluster
 
 
 def start_with(member, name, *flags):
@@ -27,7 +47,7 @@ def test_an_archive_is_restored_on_both_sides_of_an_edit(tmp_path):
     archive, new = tmp_path / "archive", tmp_path / "new"
     archive.mkdir()
     flags = "--backup-directory", str(archive), "--backup-log-every", "1s"
-    with Cluster(tmp_path / "cluster", 1, *code("Shop"), *flags) as cluster:
+    with held(Cluster(tmp_path / "cluster", 1, *code("Shop")), *flags) as cluster:
         member = cluster.wait_leader()
         wait_archived(member)
         ask(member, "PAY ann bob 10")
@@ -42,7 +62,7 @@ def test_an_archive_is_restored_on_both_sides_of_an_edit(tmp_path):
             assert client("BALANCE", "ann") == 89
 
         assert member.terminate() == 0
-        start_with(member, "HigherFee")
+        start_with(member, "HigherFee", *flags)
         wait_until("a backup follows the edit", lambda: len(archives(archive)[1].backups) == 2)
         ask(member, "PAY ann bob 10")
         wait_archived(member)
@@ -51,7 +71,7 @@ def test_an_archive_is_restored_on_both_sides_of_an_edit(tmp_path):
 
 
 def test_entries_after_a_skipped_one_may_have_other_results(tmp_path):
-    with Cluster(tmp_path, 1, *code("Shop"), "--snapshot-idle-bytes-max", "0") as cluster:
+    with held(Cluster(tmp_path, 1, *code("Shop"), "--snapshot-idle-bytes-max", "0")) as cluster:
         member = cluster.wait_leader()
         ask(member, "PAY ann bob 10")
         index = member.status()["applied"]
@@ -67,7 +87,7 @@ def test_entries_after_a_skipped_one_may_have_other_results(tmp_path):
 
 
 def test_the_steps_of_status_repair_a_divergence_without_a_majority(tmp_path):
-    with Cluster(tmp_path, 3, *code("Nondeterministic")) as cluster:
+    with held(Cluster(tmp_path, 3, *code("Nondeterministic"))) as cluster:
         cluster.wait_linked()
         kept = cluster.wait_leader()
         address = f"127.0.0.1:{kept.port}"

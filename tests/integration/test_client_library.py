@@ -1,7 +1,5 @@
 """The client library with real members. Leaders are killed under load. No write is lost or executed twice."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Bad input and heavy use at the client port. Other clients must still be served."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

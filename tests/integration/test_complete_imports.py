@@ -99,6 +99,7 @@ def test_a_running_worker_gets_only_the_open_jobs_of_a_restored_stream(tmp_path,
         client("SET", "text", b"x" * 3_000_000)
         raftkv("backup", f":{member.port}", tmp_path / "backup")
         client("FLUSHALL")
+        client("FT.CREATE", "index", "SCHEMA", "a", "TEXT")
         client("SET", "kept", "new")
         got, lengths = [], set()
 

@@ -1,8 +1,6 @@
 """A declared machine on three real members: hints in redis-cli, redis-py, a killed leader, and a log of another
 machine."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """After an edit of user code, real members have the acknowledged data, or refuse with a remedy that brings it back."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import threading
@@ -13,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import raftkv
+from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, free_ports, wait_until
 from tests.integration.groups import GroupedCluster
 from tests.support.archives import flags as archive_flags
@@ -28,6 +27,7 @@ from tests.support.edited_programs import (
     RENAMED_OPTION,
 )
 from tests.support.forked import run_raftkv
+from tests.support.releases import use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -35,19 +35,25 @@ NO_IDLE_SNAPSHOTS = ("--snapshot-idle-bytes-max", "0")
 
 
 class History:
-    """A member that has executed the writes of a program, and has then been stopped or killed."""
+    """A member that has executed the writes of a program, and has then been stopped or killed.
 
-    def __init__(self, directory, program, is_killed):
+    `is_held`: 0.17.0 has executed them, and the upgrade is held. A replay then executes a `Machine`'s writes again."""
+
+    def __init__(self, directory, program, is_killed, is_held):
         self.program = program
+        self.executes_again = is_held or program is BANK
         self.archive = directory / "archive"
         self.old, self.new = (program.flags.format(module).split() for module in ("old", "new"))
         self.cluster = Cluster(directory, 1, *NO_IDLE_SNAPSHOTS)
         [self.member] = self.cluster
-        self._is_killed = is_killed
+        self._is_killed, self._is_held = is_killed, is_held
         self._saved = directory / "saved"
 
     def record(self):
         member = self.member
+        if self._is_held:
+            use_release(member, check_out("0.17.0"))
+            member.env["PYTHONPATH"] = str(Path.cwd())  # a release runs in its own directory
         member.start(*self.old, *self.program.options.split(), *archive_flags(self.archive))
         wait_written(self.archive, self.cluster.wait_leader())
         with member.client() as client:
@@ -59,6 +65,9 @@ class History:
         else:
             assert member.terminate() == 0
         shutil.copytree(member.data, self._saved)
+        if self._is_held:
+            use_release(member, None)
+            del member.env["PYTHONPATH"]
 
     def rewind(self):
         self.member.kill()
@@ -70,11 +79,16 @@ class History:
         members = f"1=127.0.0.1:{self.member.peer_port}"
         return run_raftkv("restore", self.archive, "--data", self.member.data, "--members", members, *code)
 
+    def _leads(self):
+        if self._is_held:  # `find_leader` would wait for an edit's new version, which is held, too
+            return (self.member.status() or {}).get("role") == "leader"
+        return self.cluster.find_leader()
+
     def assert_acknowledged(self, code):
         """Start the member, check its data, and stop it cleanly."""
         member = self.member
         member.start(*code)
-        wait_until("it leads or exits", lambda: member.process.poll() or self.cluster.find_leader())
+        wait_until("it leads or exits", lambda: member.process.poll() or self._leads())
         assert member.process.poll() is None, member.log_text()
         with member.client() as client:
             assert client(*self.program.read.split()) == self.program.acknowledged
@@ -88,14 +102,14 @@ def history_of(tmp_path_factory):
     with ExitStack() as stack:
 
         @cache
-        def recorded(program, is_killed):
-            history = History(tmp_path_factory.mktemp("history"), program, is_killed)
+        def recorded(program, is_killed, is_held):
+            history = History(tmp_path_factory.mktemp("history"), program, is_killed, is_held)
             stack.push(history.cluster)
             history.record()
             return history
 
-        def rewound(program, *, is_killed):
-            history = recorded(program, is_killed)
+        def rewound(program, *, is_killed, is_held=False):
+            history = recorded(program, is_killed, is_held)
             history.rewind()
             return history
 
@@ -124,9 +138,13 @@ def test_after_a_clean_stop_the_edit_just_works(history_of, edit):
     history.assert_acknowledged(history.new)
 
 
-def test_after_a_crash_the_previous_code_must_run_once(history_of, edit):
-    history = history_of(edit.program, is_killed=True)
-    if edit.named:
+also_held = pytest.mark.parametrize("is_held", [False, pytest.param(True, marks=pytest.mark.deep)])
+
+
+@also_held
+def test_after_a_crash_writes_that_are_executed_again_need_the_previous_code(history_of, edit, is_held):
+    history = history_of(edit.program, is_killed=True, is_held=is_held)
+    if edit.named and history.executes_again:
         history.member.start(*history.new)
         assert history.member.wait_exit(60) == 3
         assert_names_the_remedy(history.member.log_text().splitlines()[-1], edit)
@@ -134,10 +152,11 @@ def test_after_a_crash_the_previous_code_must_run_once(history_of, edit):
     history.assert_acknowledged(history.new)
 
 
-def test_a_restore_needs_the_previous_code(history_of, edit):
-    history = history_of(edit.program, is_killed=True)
+@also_held
+def test_in_a_restore_writes_that_are_executed_again_need_the_previous_code(history_of, edit, is_held):
+    history = history_of(edit.program, is_killed=True, is_held=is_held)
     code, output = history.restore(history.new)
-    if edit.named:
+    if edit.named and history.executes_again:
         assert code != 0
         assert_names_the_remedy(output, edit)
         code, output = history.restore(history.old)
@@ -223,9 +242,6 @@ class Bank:
         count = len(self.fees)
         wait_until("payments succeed", lambda: len(self.fees) > count + 3)
 
-    def status(self):
-        return run_raftkv("status", f":{self.cluster.members[3].port}")[1]
-
     @contextmanager
     def under_load(self):
         """At the end, each member must have exactly the acknowledged payments."""
@@ -275,18 +291,13 @@ def test_a_rolling_restart_with_a_new_version_succeeds(bank):
 
 
 def test_a_rolling_restart_without_a_new_version_halts_at_the_first_member(bank):
-    first = bank.cluster.members[1]
-
-    def is_reported():
-        assert not first.is_ready()
-        return "bank.pay" in first.log_text().lower()
-
+    leader = bank.cluster.wait_leader()
+    first = next(member for member in bank.cluster if member is not leader)
     with bank.under_load():
         bank.restart(first, "unversioned")
-        wait_until("the difference is found", is_reported)
-        wait_until("status explains it", lambda: re.search("(?is)bank.pay.*different source code", bank.status()))
-        assert not first.is_ready()
-        bank.restart(first, "old")
+        assert first.wait_exit(60) == 2
+        assert "gives bank.pay another result than the leader" in first.log_text()
+        bank.start(first, "old")
     assert set(bank.fees) == {1}
 
 

@@ -1,8 +1,6 @@
 """Effects with real processes. If a leader is killed before it has executed an effect, the next leader does so, with
 the same id."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

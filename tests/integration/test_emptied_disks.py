@@ -5,8 +5,6 @@ are down or paused for a while. No member may exit. If the cluster does not heal
 tell an operator to do. In the end, every member must have the key, unless all disks were emptied.
 """
 
-from __future__ import annotations
-
 import enum
 import shutil
 import time
@@ -145,7 +143,7 @@ def _values(members: Cluster | list[Member]) -> set[bytes | str | None]:
         try:
             with member.client() as client:
                 values.add(client("GET", "key"))
-        except (OSError, ReplyError):
+        except OSError, ReplyError:
             values.add("no answer")
     return values
 

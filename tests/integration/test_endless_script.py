@@ -1,7 +1,5 @@
 """An operator finds an endless script on three members, and follows the steps that `raftkv status` prints."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The manual's program for streams works on real members."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

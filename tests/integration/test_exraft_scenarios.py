@@ -4,8 +4,6 @@ No test depends on times.
 In some of these scenarios, a caller of ExRaft runs into a timeout. Here the caller gets an answer at once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable

@@ -4,8 +4,6 @@ The clients never repeat a command. They send writes whose effect would show if 
 at all. `TEST_FAILOVERS=30` makes a longer run.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

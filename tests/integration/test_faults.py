@@ -1,8 +1,6 @@
 """Real members are killed, paused, and cut off from each other while clients write. The last write before a crash may
 be incomplete."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

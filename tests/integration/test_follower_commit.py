@@ -1,7 +1,5 @@
 """A backup of real members, while the leader has not heard that a follower has committed a write."""
 
-from __future__ import annotations
-
 import math
 import re
 import threading

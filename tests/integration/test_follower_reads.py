@@ -1,7 +1,5 @@
 """Reads from followers, with real members. A client must see every acknowledged write, whichever member it asks."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

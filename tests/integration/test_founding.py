@@ -1,8 +1,6 @@
 """Servers are started without a cluster. Then redis-cli tells one of them to make a cluster, and the others to join it,
 as with RedisRaft. The members are real processes."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

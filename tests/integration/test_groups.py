@@ -1,7 +1,5 @@
 """Real members in several groups: failovers, the command line, and nine members that start in any order."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

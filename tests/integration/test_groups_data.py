@@ -1,7 +1,5 @@
 """Archive, backup, restore, export and import with real members in two groups. Group 2 has the databases 1 and 2."""
 
-from __future__ import annotations
-
 import json
 import time
 from hashlib import sha1

@@ -1,7 +1,5 @@
 """Restores and backups of real members in three groups, in the middle of moves and under load."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

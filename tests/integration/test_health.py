@@ -1,7 +1,5 @@
 """`raftkv status`, `shard list` and `top-keys` with real members."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

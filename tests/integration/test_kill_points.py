@@ -5,8 +5,6 @@ of the unfinished work is left.
 tests/storage does the same with simulated disks, at every single system call.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import signal

@@ -1,8 +1,6 @@
 """The life of a cluster, with real processes. It grows and shrinks, replaces its members, cuts its log and hands over
 leadership. Clients write all the time, and no acknowledged write may be missing afterwards."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Long scripts on real members, with the default limits."""
 
-from __future__ import annotations
-
 import http.client
 from contextlib import closing
 from pathlib import Path

@@ -2,17 +2,16 @@
 
 Database 0 is spread over all shards, and shard 2 has database 1."""
 
-from __future__ import annotations
-
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
 
 import pytest
 
 from raftkv.commands.keys import hash_slot
-from tests.integration.cluster import ReplyError, wait_until
+from tests.integration.cluster import Member, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster, divide, named
 from tests.support.archives import flags, raftkv, restored
 from tests.support.forked import run_raftkv
@@ -274,3 +273,48 @@ def test_the_second_of_two_shards_is_given_up_and_the_indexes_stay(tmp_path):
             assert client("FT.SEARCH", "books", "kept", "NOCONTENT", "TIMEOUT", 60_000) == [1, b"book"]
     assert "KEPT: the index definitions of database 0" in output
     assert "LOST: any index definitions of database 1" in output
+
+
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=DEEP)])
+def test_a_shard_that_was_declared_lost_acknowledges_no_write(tmp_path, size):
+    with GroupedCluster(tmp_path, (size, size)) as cluster:
+        first, lost = cluster.members[1], cluster.groups[2]
+        cluster.move(1, 2)
+        for member in lost:
+            member.kill()
+        with first.client(PATIENCE_S) as client:
+            wait_until("shard 2 is missed", lambda: not named(client("RAFT.GROUP", "LIST")[1])["leader"], PATIENCE_S)
+        raftkv("shard", "remove", 2, "--lost", "--empty", "--yes", "--at", f":{first.port}")
+
+        def write_until_exit(member):
+            acknowledged = 0
+            while member.process.poll() is None:
+                with suppress(OSError, ReplyError), member.client(PATIENCE_S) as client:
+                    client("SELECT", 1)
+                    acknowledged = max(acknowledged, client("INCR", "doomed"))
+            return acknowledged
+
+        with ThreadPoolExecutor(size) as pool:
+            writers = []
+            for member in lost:
+                member.start()
+                writers.append(pool.submit(write_until_exit, member))
+            try:
+                assert [each.result(PATIENCE_S) for each in writers] == [0] * size
+            finally:
+                for member in lost:
+                    member.kill()
+
+
+@pytest.mark.parametrize("fault", [Member.kill, Member.pause])
+def test_a_shard_restarts_without_shard_1(tmp_path, fault):
+    with GroupedCluster(tmp_path, (1, 1)) as cluster:
+        first, second = cluster
+        cluster.move(1, 2)
+        second.kill()
+        fault(first)
+        second.start()
+        with cluster.groups[2].wait_leader().client(PATIENCE_S) as client:
+            client("SELECT", 1)
+            assert client("INCR", "kept") == 1
+        first.kill()

@@ -1,7 +1,5 @@
 """The shell sessions in the README and the state machine tutorial print what the pages show."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

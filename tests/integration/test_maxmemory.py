@@ -1,12 +1,10 @@
 """The resident memory of a real member follows maxmemory while the size of values changes."""
 
-from __future__ import annotations
-
 import os
-import re
 
 import pytest
 
+from raftkv.health.report import read_info
 from tests.integration.cluster import Client, Cluster, ReplyError, wait_until
 from tests.support.containers import peak_bytes
 
@@ -41,7 +39,13 @@ def assert_peak_is_near_the_limit(member, extra_bytes: int = 0) -> None:
 
 
 def used_bytes(client: Client) -> int:
-    return int(re.search(rb"used_memory:(\d+)", client("INFO", "memory"))[1])
+    """Used memory without the log cache, which swings between 8 and 16 MB whatever happens to the data."""
+    info = read_info(client("INFO", "memory").decode())
+    return int(info["used_memory"]) - int(info["mem_replication_backlog"])
+
+
+def log_bytes(client: Client) -> int:
+    return int(read_info(client("INFO", "memory").decode())["mem_replication_backlog"])
 
 
 def write(client: Client, prefix: int, size: int, count: int) -> list[bytes]:
@@ -66,20 +70,21 @@ def delete(client: Client, keys: list[bytes]) -> None:
 @pytest.mark.parametrize("fragments", [False, True])
 def test_alternating_sizes_without_eviction(member, fragments) -> None:
     """`fragments`: one key in 200 stays, so the memory of the small values cannot be returned to the system."""
-    stored_bytes_min = {SMALL: 10 * MB, LARGE: FRAGMENTED_BYTES_MIN} if fragments else {SMALL: 30 * MB, LARGE: 30 * MB}
     with member.client() as client:
         empty_bytes = used_bytes(client)
         room_bytes = LIMIT_BYTES - empty_bytes
         for phase, size in enumerate([SMALL, LARGE] * 2):
             keys = write(client, phase, size, KEYS[size])
             assert_peak_is_near_the_limit(member)
-            assert len(keys) * size > stored_bytes_min[size]
             if fragments:
+                assert len(keys) * size > (FRAGMENTED_BYTES_MIN if size == LARGE else 10 * MB)
                 del keys[::200]
                 delete(client, keys)
             else:
+                # A small value takes twice its size. Large ones lose room to the arenas that small ones have left.
+                assert len(keys) * size > 0.45 * (room_bytes - log_bytes(client))
                 client("FLUSHALL")
-            wait_until("the memory is free", lambda: used_bytes(client) - empty_bytes < room_bytes // 4)
+            wait_until("the memory is free", lambda: used_bytes(client) - empty_bytes < room_bytes // 8)
             wait_until("writes are accepted", lambda: write(client, -1, SMALL, 1))
 
 

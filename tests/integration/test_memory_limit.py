@@ -3,8 +3,6 @@
 The containers are simulated: a member finds a limit in its cgroup's `memory.max`, and the test checks its peak RSS.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Move data from a real redis-server to real members, and back."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import time

@@ -41,10 +41,10 @@ def ttl_after_a_put_back(member, key):
         return client("TTL", key)
 
 
-def test_a_put_back_of_the_last_release_replays_without_its_ttl(tmp_path):
+def test_a_put_back_of_0_16_0_replays_without_its_ttl(tmp_path):
     cluster = Cluster(tmp_path, 1)
     [member] = cluster
-    use_release(member, check_out(LAST_RELEASE))
+    use_release(member, check_out("0.16.0"))
     with cluster:
         assert ttl_after_a_put_back(cluster.wait_leader(), "old") == -1
         restart_all_with(cluster, None)

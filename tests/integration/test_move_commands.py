@@ -1,7 +1,5 @@
 """``raftkv move`` and ``raftkv spread`` with real members. tests/cli/test_move.py has the rarer cases."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """The methods that redis-py and valkey-py have for commands that are newer than Redis 7.0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -5,8 +5,6 @@ The scripts in node/ are tests for Node's own test runner. Python starts the mem
 once, in the versions of node/package-lock.json.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time
@@ -103,7 +101,7 @@ class Running:
             try:
                 with self.cluster.wait_leader().client() as client:
                     return [command(client)]
-            except (OSError, ReplyError):
+            except OSError, ReplyError:
                 return None
 
         return wait_until("a leader answers", asked)[0]

@@ -1,7 +1,5 @@
 """A majority starts from old copies of its directories, and a third member has the only copy of a write."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -4,8 +4,6 @@
 The log directory needs both its snapshot and the entries after it.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

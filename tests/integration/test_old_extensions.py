@@ -1,7 +1,5 @@
 """Released data with JSON, indexes, a prefix and a user's extension gives the same replies (`old_extensions.py`)."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """This version completes the move and the transactions that a release left unfinished (`old_groups.py`)."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

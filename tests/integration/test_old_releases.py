@@ -1,4 +1,6 @@
-"""Releases before 0.16.0: their members are refused, and their data gets the minimum level at the first election."""
+"""Releases before 0.17.0: their members are refused, and their data gets the minimum level at the first election."""
+
+import re
 
 import pytest
 
@@ -12,7 +14,7 @@ from tests.support.releases import LAST_RELEASE, RELEASES, restart_all_with, use
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-REMEDY = "runs a release before 0.16.0: stop all members, then start all with the new release"
+REMEDY = "runs a release before 0.17.0: stop all members, then start all with the new release"
 MINIMUM = f"data format {MINIMUM_FORMAT}", f"machine redis version {MINIMUM_BASE_VERSION}"
 SUBCLASS = """
 from raftkv.redis.machine import RedisMachine
@@ -41,7 +43,7 @@ def test_the_minimum_level_is_that_of_the_last_release():
     assert RELEASES[LAST_RELEASE][1:3] == (MINIMUM_BASE_VERSION, MINIMUM_FORMAT)
 
 
-@pytest.mark.parametrize("release", ["0.15.0", "0.4.0"])
+@pytest.mark.parametrize("release", ["0.16.0", "0.4.0"])
 @pytest.mark.parametrize("new_id", [1, pytest.param(3, marks=pytest.mark.deep)])
 def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_id):
     with with_release(Cluster(tmp_path, 3), release) as cluster:
@@ -54,7 +56,7 @@ def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_i
         new.start()
         for member in old:
             wait_until("the log has the remedy", lambda member=member: f"member {member.id} {REMEDY}" in new.log_text())
-        if release == "0.15.0":  # 0.4.0 refuses the protocol version itself
+        if release == "0.16.0":  # 0.4.0 refuses the protocol version itself
             wait_until("the old logs have it", lambda: all(REMEDY in member.log_text() for member in old))
 
         def status_has_remedy():
@@ -71,7 +73,7 @@ def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_i
         wait_until("the upgrade is finalized", lambda: is_active(new, f"data format {NEWEST_FORMAT}"))
 
 
-@pytest.mark.parametrize("release", ["0.4.0", pytest.param("0.15.0", marks=pytest.mark.deep)])
+@pytest.mark.parametrize("release", ["0.4.0", pytest.param("0.16.0", marks=pytest.mark.deep)])
 def test_old_data_gets_the_minimum_level_despite_a_hold_and_a_missing_member(tmp_path, release):
     with with_release(GroupedCluster(tmp_path, (3, 1)), release) as cluster:
         first, second, missing, other_shard = cluster
@@ -115,5 +117,10 @@ def test_a_subclass_with_a_fixed_old_version_starts_after_the_named_edit(tmp_pat
         assert "Write `version = RedisMachine.version + 1`" in member.log_text()
 
         source.write_text(SUBCLASS.format("RedisMachine.version + 1"))
+        if release != "0.4.0":  # that release stores no hash of the code
+            member.start()
+            assert member.wait_exit(60) == 3
+            [index] = set(re.findall(r"--machine-accept-replay (\d+)", member.log_text()))
+            member.env["RAFTKV_MACHINE_ACCEPT_REPLAY"] = index
         member.start()
         assert call(cluster.wait_leader(), "INCR k") == 3

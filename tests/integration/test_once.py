@@ -1,8 +1,6 @@
 """Exactly-once sessions with real processes. Writes are repeated at another member after `kill -9`, and after a restart
 of all members."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

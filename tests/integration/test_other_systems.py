@@ -1,7 +1,5 @@
 """On Windows, no member starts, and one sentence says what to do. Clients and tools work there, and on macOS."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

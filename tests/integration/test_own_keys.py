@@ -1,7 +1,5 @@
 """`raftkv restore`, `import` and `export` with a real member: its own keys, users with few rights, and the output."""
 
-from __future__ import annotations
-
 import json
 import os
 from types import SimpleNamespace
@@ -172,7 +170,7 @@ def test_far_deadlines_survive_each_way(running, client, tmp_path):
 @pytest.mark.parametrize("user", ["app", "reader"])
 def test_a_user_learns_which_key_an_import_needs(running, client, tmp_path, user):
     file = store(tmp_path, rdb(10, key(b"app:1", WORD)))
-    assert "The rule for this key is ~raftkv:import" in raftkv("import", file, "--at", running.at, user=user, code=2)
+    assert "The rule for its keys is ~*raftkv:import*" in raftkv("import", file, "--at", running.at, user=user, code=2)
     assert client("EXISTS", "app:1") == 0
 
 

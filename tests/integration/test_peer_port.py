@@ -4,8 +4,6 @@ The sender loses its connection. Nobody else is affected: the same member leads 
 reason once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket
@@ -139,7 +137,7 @@ def test_garbage(cluster: Cluster, undisturbed: None) -> None:
 @pytest.mark.parametrize(
     ("caller_id", "changes", "reason"),
     [
-        (1, {"protocol": 6}, "member 1 runs a release before 0.16.0"),
+        (1, {"protocol": 6}, "member 1 runs a release before 0.17.0"),
         (
             1,
             {"protocol": PROTOCOL_VERSION + 3, "protocol_oldest": PROTOCOL_VERSION + 1},

@@ -1,7 +1,5 @@
 """An operator places prefixes, loses one shard and drains another, with real members and the command line."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

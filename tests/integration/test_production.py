@@ -35,6 +35,19 @@ def test_the_cluster_survives_both_drills(tmp_path):
         restore(site, names_folder=False)
 
 
+def test_the_backup_page_works_with_the_variables_of_production(tmp_path):
+    with Site(tmp_path, has_proxy=False) as site:
+        site.set_up()
+        back_up(site)
+        undo_a_flush(site)
+
+
+def test_the_newest_disk_snapshot_is_recovered(tmp_path):
+    with Site(tmp_path, has_proxy=False) as site:
+        site.set_up()
+        recover_from_snapshots(site)
+
+
 @pytest.mark.deep
 @pytest.mark.timed
 def test_the_second_day(tmp_path):
@@ -43,7 +56,7 @@ def test_the_second_day(tmp_path):
         site.checkout = check_out(LAST_RELEASE)
         site.set_up()
         rotations = (rotate_passwords, rotate_secret, rotate_certificates)
-        for procedure in (upgrade, *rotations, replace_a_machine, lose_a_disk):
+        for procedure in (upgrade, back_up, *rotations, replace_a_machine, lose_a_disk):
             with queue_in_use(site, procedure.__name__):
                 procedure(site)
         restore(site, names_folder=False)
@@ -226,18 +239,83 @@ def lose_a_disk(site):
     site.wait_healthy()
 
 
-def restore(site, *, names_folder):
-    first, read, again = production("Lose all disks").blocks
-    value, backups = f"passed-{names_folder}", str(site.directory / "mnt/backups")
+def backups(title):
+    return Section(f"operations/backups.md#{title}")
+
+
+def back_up(site):
+    manual, job = backups("Manual backups").blocks
+    alone, one_of_three = backups("Restoring a backup").blocks
+    site.run(f"rm -f monday.raftkv\n{manual.replace(':7002', '10.0.0.2:7001')}")
+    site.run(job)
+    site.run(alone.splitlines()[0].replace("monday", "nightly"))
+    site.run(one_of_three)
+    site.run("raftkv export dump.rdb --backup nightly.raftkv")
+
+
+def undo_a_flush(site):
+    def follow(commands):
+        commands = commands.replace("s3://backups/shop", "/mnt/backups").replace(" :7001", " 10.0.0.1:7001")
+        return site.run(commands.replace("--until 14:05", "--before FLUSHALL"))
+
+    call = "raftkv call --at 10.0.0.1:7001"
+    site.run(f"{call} SET orders:17 paid")
+    write_and_archive(site, "before-the-flush")
+    site.run(f"{call} FLUSHALL")
+    write_and_archive(site, "after-the-flush")
+    found = follow(backups("Find the recovery target").blocks[0])
+    assert "FLUSHALL" in found
+    assert "orders:17" in found
+    restore_keys = backups("Restore keys into the running cluster").blocks[0]
+    follow(restore_keys)
+    assert "paid" in site.run(f"{call} GET orders:17")
+    with_options = restore_keys.replace("raftkv restore", "raftkv --tls --cacert ca.pem restore")
+    follow(f"unset RAFTKV_TLS_CLIENTS RAFTKV_TLS_CA_CERT_FILE\n{with_options}")
+    assert "start it: raftkv serve" in follow(backups("Restore to a new cluster").blocks[0])
+
+
+def recover_from_snapshots(site):
+    """The directory of a stopped member stands for the snapshot of its disk."""
+    verify, recover = production("Lose the majority").blocks
+    site.systemctl("stop", 3)
+    site.repeat(production("Start the proxy").blocks[1].replace("passed", "newer"), "OK")
+    for machine in (2, 1):
+        site.systemctl("stop", machine)
+    reports = {machine: site.run(verify, machine) for machine in site.machines}
+    newest = max(site.machines, key=lambda each: last_entry_in(reports[each]))
+    assert newest != 3
+    member_id = re.search(r"member +(\d{9})", reports[newest])[1]
+    recover = recover.strip().replace("ID=10.0.0.1", f"{member_id}=10.0.0.{newest}")
+    assert "They join by themselves" in site.run(f"{recover} --yes", newest)
+    site.lose_disks({*site.machines} - {newest})
+    for machine in site.machines:
+        site.systemctl("start", machine)
+    site.wait_healthy()
+    site.repeat(production("Lose all disks").blocks[1], "newer")
+
+
+def last_entry_in(report):
+    """(term, index), from the output of `raftkv wal verify`."""
+    index, term = re.search(r"newest +entry (\d+) of term (\d+)", report).groups()
+    return int(term), int(index)
+
+
+def write_and_archive(site, value):
     write = production("Start the proxy").blocks[1].replace("passed", value)
+    folder = str(site.directory / "mnt/backups")
 
     def is_archived():
         site.repeat(write, "OK")  # the archive of an idle cluster ends at its last write
-        return any(each.complete_ms > written_ms for each in archives_in(Directory(Files()), backups))
+        return any(each.complete_ms > written_ms for each in archives_in(Directory(Files()), folder))
 
     site.repeat(write, "OK")
     written_ms = time.time_ns() // 1_000_000
     wait_until("the archive is current", is_archived, PATIENCE_S)
+
+
+def restore(site, *, names_folder):
+    first, read, again = production("Lose all disks").blocks
+    write_and_archive(site, value := f"passed-{names_folder}")
     site.lose_disks(site.machines)
     if names_folder:
         code, output = site.attempt(first, 1)

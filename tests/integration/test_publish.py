@@ -1,7 +1,5 @@
 """Publish/subscribe with real members, also while the leader is killed."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

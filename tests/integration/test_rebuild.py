@@ -1,9 +1,10 @@
 """A member with damaged data refuses to start. With --rebuild it gets all data from the others. It has no vote until
 then."""
 
-from __future__ import annotations
-
+import os
 import shutil
+import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from raftkv.config import with_values
 from raftkv.datadir.data_directory import JOINING, begin_joining
 from raftkv.storage.files import Files
 from tests.integration.cluster import Cluster, Member, free_ports, wait_until
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.processes
 
@@ -49,7 +51,7 @@ def test_a_damaged_member_is_rebuilt_from_the_others(tmp_path: Path) -> None:
         wait_until("it votes again", lambda: sorted((damaged.status() or {}).get("voters", [])) == [1, 2, 3])
         cluster.wait_equal()
         assert "data_set_aside" in damaged.log_text()
-        assert list(damaged.directory.glob("data.rebuilt-*"))
+        assert list(damaged.data.glob("rebuilt-*/IDENTITY"))
         with damaged.client() as client:
             assert client("DIRTYGET", "key:7") == b"7"
         assert damaged.terminate() == 0
@@ -125,3 +127,48 @@ def test_a_rebuild_that_was_refused_has_no_effect_on_the_next_start(tmp_path: Pa
         member.start("--rebuild", "yes", "--join", f"127.0.0.1:{wrong.port}")
         assert member.wait_exit() == 2
         assert not (member.data / JOINING).exists()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_stops_a_rebuild_that_gets_no_answer(tmp_path: Path, stop: int) -> None:
+    port, peer_port = free_ports(2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        join = ["--join", f"127.0.0.1:{silent.getsockname()[1]}", "--rebuild", "yes"]
+        member = Member(3, port, peer_port, tmp_path, ["--members", f"3=127.0.0.1:{peer_port}", *join])
+        member.start()
+        try:
+            silent.settimeout(TIMEOUT_S)
+            with silent.accept()[0]:
+                os.kill(member.pid, stop)
+                assert member.wait_exit(TIMEOUT_S) == 0
+        finally:
+            member.kill()
+    assert "as asked" in member.log_text()
+
+
+KILLED_AFTER_SET_ASIDE = """
+import os, runpy
+from raftkv.datadir import data_directory
+set_aside = data_directory.set_aside
+data_directory.set_aside = lambda *arguments: (set_aside(*arguments), os._exit(9))
+runpy.run_module("raftkv", run_name="__main__")
+"""
+
+
+@pytest.mark.long
+def test_a_rebuild_resumes_after_a_kill_right_after_the_files_have_moved(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 3) as cluster:
+        leader = cluster.wait_leader()
+        cluster.wait_equal()
+        member = next(each for each in cluster if each is not leader)
+        member.kill()
+        usual = member._argv.copy()
+        member._argv[1:3] = ["-c", KILLED_AFTER_SET_ASIDE]
+        member.start("--join", f"127.0.0.1:{leader.port}", "--rebuild", "yes")
+        assert member.wait_exit(timeout_s=60) == 9
+        assert member.id not in cluster.wait_leader().status()["voters"]
+
+        member._argv = usual
+        member.start()
+        wait_until("it votes again", lambda: member.id in cluster.wait_leader().status()["voters"])

@@ -1,6 +1,4 @@
-"""Import a real Redis Cluster, with three masters and a replica, into a spread database."""
-
-from __future__ import annotations
+"""Import a real Redis Cluster, with three masters and a replica, into a sharded database."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -10,11 +8,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from raftkv.addresses import OWN_CLIENT_NAME
 from raftkv.commands.keys import hash_slot
 from raftkv.errors import NotDone
 from raftkv.import_export import redis_cluster
 from raftkv.import_export.source import SourceAddress
-from raftkv.settings import OWN_CLIENT_NAME
 from tests.integration.cluster import Client, ReplyError, wait_until
 from tests.integration.groups import PATIENCE_S, GroupedCluster
 from tests.integration.test_groups_data import follow

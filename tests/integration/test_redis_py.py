@@ -1,7 +1,5 @@
 """redis-py, as people use it, with real members: on the leader and on a follower."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ redis-py converts replies according to their exact form: a score may be a number
 nested. So the tests compare the values that a program gets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

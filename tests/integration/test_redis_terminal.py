@@ -1,7 +1,5 @@
 """redis-cli on a terminal, as a person uses it: hints, prompts and statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

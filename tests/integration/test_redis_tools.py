@@ -1,7 +1,5 @@
 """Redis's own tools with real members: on the leader and on a follower."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

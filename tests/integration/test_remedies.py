@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from functools import partial
 
 import pytest
 
@@ -16,6 +17,9 @@ BONUS = 10**9
 EDITED = edited(COUNTER, DOUBLED)
 VERSIONED = edited(COUNTER, {"+= STEP": "+= 2 if self.context.version >= 2 else 1"}) + "\n    version = 2\n"
 NEW_VERSION_OR_CLEAN_STOP = "put the change under a new version, or stop all members cleanly"
+
+Reexecuting = partial(Deployment, held_from="0.17.0")
+"""Each member executes the writes of a `Machine`, as it does those of an extension."""
 
 
 def deep(*values):
@@ -38,13 +42,14 @@ def logged(member, event):
 @pytest.mark.deep
 @pytest.mark.parametrize("route", ["new version", "clean stop"])
 def test_a_changed_replay_with_the_previous_code_at_hand(tmp_path, route):
-    with Deployment(tmp_path, COUNTER) as cluster:
+    with Reexecuting(tmp_path, COUNTER) as cluster:
         cluster.kill_all()
         for member in cluster:
             assert f"start the previous code. Then {NEW_VERSION_OR_CLEAN_STOP}" in cluster.refusal(member, EDITED)
         cluster.start_all(COUNTER)
         if route == "new version":
             cluster.restart(VERSIONED)
+            cluster.raftkv("upgrade", "finalize", "--yes", "--at", f":{cluster.members[1].port}")
         else:
             cluster.stop_all()
             cluster.start_all(EDITED)
@@ -54,7 +59,7 @@ def test_a_changed_replay_with_the_previous_code_at_hand(tmp_path, route):
 
 @pytest.mark.deep
 def test_a_changed_replay_beside_a_running_majority(tmp_path):
-    with Deployment(tmp_path, COUNTER) as cluster:
+    with Reexecuting(tmp_path, COUNTER) as cluster:
         crashed, *others = cluster.leader_last()
         crashed.kill()
         cluster.stop_all(others)
@@ -72,7 +77,7 @@ def test_a_changed_replay_is_accepted_at_one_member(tmp_path):
         found = re.search(r"newest\W+entry (\d+) of term (\d+)", cluster.raftkv("wal", "verify", member.data))
         return int(found[2]), int(found[1])
 
-    with Deployment(tmp_path, COUNTER) as cluster:
+    with Reexecuting(tmp_path, COUNTER) as cluster:
         for member in cluster:
             cluster.ask("SAVE", member)
             cluster.wait_writes()
@@ -96,14 +101,13 @@ def test_a_replay_of_a_low_level_machine_with_changed_source(tmp_path, behaves_t
     new = LOW_LEVEL_COUNTER + "# a comment" if behaves_the_same else edited(LOW_LEVEL_COUNTER, DOUBLED)
     with Deployment(tmp_path, LOW_LEVEL_COUNTER) as cluster:
         cluster.kill_all()
-        cluster.stop_load()  # the replies of the edited code would not survive the remedy
-        cluster.start_all(new)
+        cluster.stop_load()
         for member in cluster:
-            assert "with SAVE. Otherwise start the previous code" in logged(member, "replay_with_changed_code")
-            if behaves_the_same:
-                cluster.ask("SAVE", member)
-        cluster.stop_all()
-        cluster.start_all(LOW_LEVEL_COUNTER)
+            [flag] = re.findall(
+                r"(--machine-accept-replay) (\d+)\. Otherwise start the previous", cluster.refusal(member, new)
+            )
+            cluster.start(member, *((new, *flag) if behaves_the_same else (LOW_LEVEL_COUNTER,)))
+        cluster.wait_linked()
         assert cluster.ask("GET") <= max(cluster.acknowledged) + len(cluster.members)
         cluster.start_load()
         cluster.finish()
@@ -111,7 +115,7 @@ def test_a_replay_of_a_low_level_machine_with_changed_source(tmp_path, behaves_t
 
 @pytest.mark.deep
 def test_a_member_that_is_cut_off_when_it_stops(tmp_path):
-    with Deployment(tmp_path, COUNTER, "--cluster-min-majority", "3") as cluster:
+    with Reexecuting(tmp_path, COUNTER, "--cluster-min-majority", "3") as cluster:
         paused, doubting, leader = cluster.leader_last()
 
         def has_uncommitted_entry():
@@ -132,7 +136,7 @@ def test_a_member_that_is_cut_off_when_it_stops(tmp_path):
 @pytest.mark.deep
 def test_a_stop_without_its_snapshot(tmp_path):
     slow = COUNTER + "\n    def snapshot(self):\n        while True: yield b''\n"
-    with Deployment(tmp_path, slow, "--snapshot-stop-timeout-ms", "50") as cluster:
+    with Reexecuting(tmp_path, slow, "--snapshot-stop-timeout-ms", "50") as cluster:
         cluster.stop_all()
         for member in cluster:
             assert "needs code that gives the same results" in logged(member, "stop_snapshot_skipped")
@@ -144,7 +148,7 @@ def test_a_stop_without_its_snapshot(tmp_path):
 def test_a_restore_with_edited_code(tmp_path):
     archive = tmp_path / "archive"
     archive.mkdir()
-    with Deployment(tmp_path / "old", COUNTER, "--backup-directory", str(archive), "--backup-log-every", "1s") as old:
+    with Reexecuting(tmp_path / "old", COUNTER, "--backup-directory", str(archive), "--backup-log-every", "1s") as old:
         leader = old.leader_last()[-1]
         wait_archived(leader)
         old.wait_writes()
@@ -165,10 +169,11 @@ def test_a_restore_with_edited_code(tmp_path):
 
 @pytest.mark.deep
 def test_an_outvoted_member_and_different_source_code(tmp_path):
-    with Deployment(tmp_path, COUNTER) as cluster:
-        member = cluster.leader_last()[0]
+    with Reexecuting(tmp_path, COUNTER) as cluster:
+        member, successor, _ = cluster.leader_last()
         cluster.stop_all([member])
         cluster.wait_writes()
+        cluster.lead(successor)  # under the same leader, the member would exit
         cluster.start(member, EDITED)
         assert "Restart them with the code of the majority" in cluster.problem("outvoted").next_step
         assert "Deploy the same code on all members" in cluster.problem("code_differs").next_step
@@ -182,11 +187,12 @@ MARKING = with_method("write", "self.mark = 1; return 0") + "\n    mark: int = 0
 @pytest.mark.deep
 def test_an_outvoted_member_with_the_code_of_the_majority(tmp_path):
     source = edited(MARKING, {"self.mark = 1": "import os; self.mark = int('ODD' in os.environ)"})
-    with Deployment(tmp_path, source) as cluster:
-        member, _, leader = cluster.leader_last()
+    with Reexecuting(tmp_path, source) as cluster:
+        member, leader, _ = cluster.leader_last()
         member.env["ODD"] = "1"
         cluster.stop_all([member])
         cluster.ask("SPECIAL")
+        cluster.lead(leader)  # under the same leader, the member would exit
         cluster.start(member, source)
         assert "rebuild them if they have it" in cluster.problem("outvoted").next_step
         cluster.wait_writes(100)  # the leader compares a few times meanwhile
@@ -196,13 +202,17 @@ def test_an_outvoted_member_with_the_code_of_the_majority(tmp_path):
 
 @pytest.mark.deep
 def test_an_outvoted_member_that_has_answered(tmp_path):
-    with Deployment(tmp_path, MARKING) as cluster:
+    """With other source code, the member would hand over before it answers."""
+    source = "import os\nMARK = 1 + ('ODD' in os.environ)\n" + edited(MARKING, {"mark = 1": "mark = MARK"})
+    with Reexecuting(tmp_path, source) as cluster:
         member, _, leader = cluster.leader_last()
-        cluster.restart(edited(MARKING, {"mark = 1": "mark = 2"}), member)
+        member.env["ODD"] = "1"
+        cluster.restart(source, member)
         cluster.lead(member)
         cluster.ask("SPECIAL", member)
         assert "Rebuild them with the code of the majority" in cluster.problem("needs_rebuild").next_step
-        cluster.rebuild(member, MARKING, leader)
+        del member.env["ODD"]
+        cluster.rebuild(member, source, leader)
         cluster.finish()
 
 
@@ -210,7 +220,7 @@ def test_an_outvoted_member_that_has_answered(tmp_path):
 @pytest.mark.parametrize("position", range(3))
 def test_nondeterministic_code_without_a_majority(tmp_path, position):
     corrected = with_method("write", "return self.mark") + "\n    mark: int = 0\n"
-    with Deployment(tmp_path, edited(MARKING, {"self.mark = 1": "import os; self.mark = os.getpid()"})) as cluster:
+    with Reexecuting(tmp_path, edited(MARKING, {"self.mark = 1": "import os; self.mark = os.getpid()"})) as cluster:
         kept = cluster.leader_last()[position]
         mark = kept.pid
         cluster.ask("SPECIAL")
@@ -370,7 +380,6 @@ def test_a_missing_subclass(tmp_path):
 
 TIMER = f"""{COUNTER}
     is_due: bool = True
-    is_corrected: bool = False
 
     def deadline_ms(self):
         return 1 if self.is_due and self.total else None
@@ -381,23 +390,28 @@ TIMER = f"""{COUNTER}
 """
 
 
-def failing_timer(method, unless):
-    return edited(TIMER, {f"{method}(self):": f"{method}(self):\n        if not ({unless}): raise KeyError"})
+def failing_timer(method):
+    return edited(TIMER, {f"{method}(self):": f"{method}(self):\n        if self.is_due: raise KeyError"})
 
 
 @pytest.mark.internal_errors("on_time", "deadline_ms")
-@pytest.mark.parametrize(
-    ("method", "branch"),
-    [("on_time", "self.context.version >= 2"), deep("deadline_ms", "self.is_corrected"), deep("on_time", "")],
-)
-def test_a_failing_timer(tmp_path, method, branch):
-    with Deployment(tmp_path, failing_timer(method, "False")) as cluster:
+@pytest.mark.parametrize("method", ["on_time", deep("deadline_ms")])
+def test_a_failing_timer(tmp_path, method):
+    with Deployment(tmp_path, failing_timer(method)) as cluster:
+        assert "restart the members one by one" in cluster.problem("timer_stuck").next_step
+        cluster.restart(TIMER)
+        wait_until("the timer fires", lambda: cluster.acknowledged[-1] > BONUS)
+        cluster.finish()
+        assert cluster.ask("GET") // BONUS == 1
+
+
+@pytest.mark.deep
+@pytest.mark.internal_errors("on_time", "deadline_ms")
+def test_a_failing_timer_that_each_member_executes(tmp_path):
+    with Reexecuting(tmp_path, failing_timer("on_time")) as cluster:
         assert NEW_VERSION_OR_CLEAN_STOP in cluster.problem("timer_stuck").next_step
-        if branch:
-            cluster.restart(migrating("self.is_corrected = True", failing_timer(method, branch)))
-        else:
-            cluster.stop_all()
-            cluster.start_all(TIMER)
+        cluster.stop_all()
+        cluster.start_all(TIMER)
         wait_until("the timer fires", lambda: cluster.acknowledged[-1] > BONUS)
         cluster.finish()
         assert cluster.ask("GET") // BONUS == 1
@@ -422,8 +436,10 @@ def test_a_failing_effect(tmp_path):
 @pytest.mark.deep
 @pytest.mark.parametrize("skips", [False, True])
 def test_an_endless_write(tmp_path, skips):
-    source = with_method("write", ENDLESS)
-    with Deployment(tmp_path, source) as cluster:
+    """The write passes the leader's trial, as it would if it were not sampled."""
+    body = f"if is_in_trial.get(): return 0\n        {ENDLESS}"
+    source = "from raftkv.machine.determinism.trial import is_in_trial\n" + with_method("write", body)
+    with Reexecuting(tmp_path, source) as cluster:
         leader = cluster.leader_last()[-1]
         with leader.client() as client:
             client.send("SPECIAL")

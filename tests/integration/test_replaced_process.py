@@ -1,15 +1,15 @@
 """A process whose place was taken never counts again."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
+import re
 import shutil
 
 import pytest
 
 from raftkv.datadir.data_directory import QUARANTINE
-from tests.integration.cluster import ReplyError, free_ports, wait_until
+from tests.faults.hung_syncs import make_hangable, switch_of
+from tests.integration.cluster import Cluster, ReplyError, free_ports, wait_until
 from tests.integration.groups import GroupedCluster
 from tests.support.forked import run_raftkv
 
@@ -108,3 +108,52 @@ def test_a_process_that_wakes_up_after_its_member_has_moved_stops_at_once_and_fo
                 assert ask(new, 0, "SET", "k", "v") == b"OK"
             finally:
                 old.kill()
+
+
+def test_a_volume_that_returns_counts_while_another_disk_hangs(tmp_path):
+    cluster = Cluster(tmp_path, 3)
+    for member in cluster:
+        make_hangable(member)
+    with cluster:
+        leader, hung, unmounted = roles(cluster)
+        assert ask(leader, 0, "SET", "k", "old") == b"OK"
+        cluster.wait_equal()
+        switch_of(hung).touch()
+        wait_until("writes go on", lambda: ask(leader, 0, "SET", "k", "old") == b"OK")
+
+        unmounted.kill()
+        volume = unmounted.data.rename(tmp_path / "volume")
+        unmounted.start()
+        wait_until("the leader names it", lambda: "members_not_counted" in leader.log_text())
+        unmounted.kill()
+        shutil.rmtree(unmounted.data)
+        volume.rename(unmounted.data)
+        unmounted.start()
+        wait_until("a write is acknowledged", lambda: ask(leader, 0, "SET", "k", "new") == b"OK")
+
+
+def test_directories_that_were_moved_without_their_tokens_are_named(tmp_path):
+    with Cluster(tmp_path, 3) as cluster:
+        assert ask(cluster.wait_leader(), 0, "SET", "k", "v") == b"OK"
+        cluster.wait_linked()
+        cluster.wait_equal()
+        first, *moved = cluster
+        for member in cluster:
+            member.kill()
+        for member in moved:
+            (member.data / "TOKEN").rename(member.directory / "TOKEN")
+        for member in cluster:
+            member.start()
+        wait_until("the log names them", lambda: re.search(r"members_not_counted.*members=.2, 3.", first.log_text()))
+        assert first.status()["uncounted"] == [2, 3]
+        printed = " ".join(run_raftkv("status", f"127.0.0.1:{first.port}")[1].split())
+        assert "members 2, 3 (another data directory than the recorded one)" in printed
+        assert "bring back its file TOKEN" in printed
+
+        for member in moved:
+            member.kill()
+            (member.directory / "TOKEN").replace(member.data / "TOKEN")
+        for member in moved:
+            member.start()
+        wait_until("the cluster serves", lambda: ask(first, 0, "GET", "k") == b"v")
+        assert first.status()["uncounted"] == []

@@ -1,8 +1,6 @@
 """`raftkv serve` with a machine that raises exceptions. The member restarts inside its process, and finally gives
 up."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -5,8 +5,6 @@ After an exception, the value may be there or not. The client libraries may do w
 example try again or ask for the slots.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

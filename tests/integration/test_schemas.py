@@ -134,7 +134,8 @@ def files_of(written):
 def test_the_check_tells_safe_from_unsafe_code_and_changes_nothing(written, name):
     before = files_of(written)
     for source in (MIGRATING_JOBS, MIGRATING_WALLET, *(each.declared for each in RENAMES.values())):
-        assert len(checked(written, name, source)) == (name == "backup")  # which has no entries to compare
+        lacks_entries_to_compare = name == "backup" and "class Jobs" not in source
+        assert len(checked(written, name, source)) == lacks_entries_to_compare
     unsafe = {each.undeclared: each.remedy for each in RENAMES.values()}
     unsafe[edited(MIGRATING_JOBS, {"+= 100": "//= 0"})] = "ZeroDivisionError"
     unsafe[edited(MIGRATING_WALLET, {"* 10": "// 0"})] = "'ann' raises ZeroDivisionError"
@@ -144,13 +145,18 @@ def test_the_check_tells_safe_from_unsafe_code_and_changes_nothing(written, name
     assert files_of(written) == before
 
 
-def test_the_check_finds_changed_logic_even_before_the_last_snapshot(written):
-    source = edited(JOBS, {'"done"': '"finished"'})
+@pytest.mark.parametrize("name", SOURCES)
+def test_changed_logic_of_a_machine_is_safe(written, name):
+    assert not checked(written, name, edited(JOBS, {'"done"': '"finished"'}))
+
+
+def test_the_check_finds_changed_logic_of_an_extension_even_before_the_last_snapshot(written):
+    source = edited(ONE_ACCOUNT.source, {"+= amount": "+= 2 * amount"})
     for name in ("killed", "archive"):
-        with pytest.raises(AssertionError, match="changes the result of finish"):
+        with pytest.raises(AssertionError, match=r"changes the result of wallet\.add"):
             checked(written, name, source)
     [warning] = checked(written, "stopped", source)
-    assert "changes the result of finish" in warning
+    assert "changes the result of wallet.add" in warning
 
 
 def test_the_check_refuses_other_data(written):

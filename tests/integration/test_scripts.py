@@ -1,7 +1,5 @@
 """Scripts on real members: random programs are compared with redis-server, and a lock survives its leader."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

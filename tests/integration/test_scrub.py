@@ -1,7 +1,5 @@
 """A byte changes in a file of a running member. The member finds, reports and repairs it, and continues to serve."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """SLOWLOG in a cluster, where members also execute the commands of other members' clients."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,6 +1,4 @@
-"""A spread database with real members: clients of Redis Cluster."""
-
-from __future__ import annotations
+"""A sharded database with real members: clients of Redis Cluster."""
 
 import subprocess
 from concurrent.futures import ThreadPoolExecutor

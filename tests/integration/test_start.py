@@ -4,8 +4,6 @@ Acknowledged data is there after the next start.
 Exit codes: 0 stopped as requested; 2 a setting is wrong; 3 the member had to stop; 75 it cannot start yet.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

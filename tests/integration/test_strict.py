@@ -1,7 +1,5 @@
 """A member in strict mode executes all built-in commands, with all kinds of monitoring enabled."""
 
-from __future__ import annotations
-
 import shlex
 from contextlib import suppress
 

@@ -1,4 +1,4 @@
-"""Subscriber counts in the files of real members: a held upgrade, backups, the archive, and `raftkv check-code`."""
+"""Subscriber counts in the files of real members: an upgrade, backups, the archive, and `raftkv check-code`."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, wait_until
 from tests.support.archives import restored, wait_archived
 from tests.support.forked import run_raftkv
-from tests.support.releases import LAST_RELEASE, restart_all_with, use_release
+from tests.support.releases import restart_all_with, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -35,23 +35,17 @@ def count_into(cluster, key):
     return count
 
 
-def test_scripts_count_once_the_upgrade_cannot_be_rolled_back(tmp_path):
-    cluster, release = Cluster(tmp_path, 2), check_out(LAST_RELEASE)
+def test_scripts_count_after_an_upgrade_from_0_16_0(tmp_path):
+    cluster, release = Cluster(tmp_path, 2), check_out("0.16.0")
     for member in cluster:
         use_release(member, release)
     with cluster:
         assert count_into(cluster, "old") == 0
-        restart_all_with([cluster.members[1]], None, holds=True)
-        assert count_into(cluster, "mixed") == 0
-        restart_all_with(cluster, None, holds=True)
-        assert count_into(cluster, "held") == 0
-        restart_all_with(cluster, release)
-        assert count_into(cluster, "back") == 0
         restart_all_with(cluster, None)
         wait_until("the upgrade is finalized", lambda: count_into(cluster, "new") == 1)
         cluster.wait_equal()
         with cluster.wait_leader().client() as client:
-            assert client("MGET", "old", "mixed", "held", "back", "new") == [b"0", b"0", b"0", b"0", b"1"]
+            assert client("MGET", "old", "new") == [b"0", b"1"]
 
 
 def test_restores_and_the_code_check_replay_the_counts(tmp_path):

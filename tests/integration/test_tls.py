@@ -1,7 +1,5 @@
 """Real clients with TLS, and real members."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Members that prove by certificates who they are, and a running cluster that begins to use TLS."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

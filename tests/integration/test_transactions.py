@@ -1,7 +1,5 @@
 """Transactions of redis-py with real members: through the leader, through a follower, and while leaders are killed."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Users with real members: new rights count everywhere, also after the leader was killed and after a restart."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """RAFT.VERIFY with real members: they are equal under load, and a member with another state is reported."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from pathlib import Path

@@ -5,14 +5,12 @@ client, a lost write, and a write that was executed twice. After an UNKNOWN repl
 may be there or not.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading
 import time
 from collections.abc import Callable, Sequence
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from tests.integration.cluster import Client, Member, ReplyError
 
@@ -76,7 +74,7 @@ class Writer(threading.Thread):
         """Read the string. A linearizable read sees all acknowledged tokens, and none of another writer."""
         try:
             value = client("GET", self.key)
-        except (ReplyError, OSError):
+        except ReplyError, OSError:
             self._drop()
             return
         self.check(value)
@@ -109,10 +107,7 @@ class Writer(threading.Thread):
             self._client = None
 
 
-W = TypeVar("W", bound=threading.Thread)
-
-
-class Running(Generic[W]):
+class Running[W: threading.Thread]:
     """Writers that run until the block ends. `make(number, stop)` makes each of them."""
 
     def __init__(self, make: Callable[[int, threading.Event], W], count: int) -> None:

@@ -5,8 +5,6 @@ its volumes, again and again. It has an encrypted archive in S3, and a certifica
 the steps of `maintenance.py`, and "n" is a subchart.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

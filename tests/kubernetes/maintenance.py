@@ -1,7 +1,5 @@
 """Steps for a release installed with an older chart: upgrades, a change of CA, rollbacks and larger volumes."""
 
-from __future__ import annotations
-
 import base64
 import json
 import tempfile

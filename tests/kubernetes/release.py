@@ -1,7 +1,5 @@
 """A release of the chart in the lab's Kubernetes, and a client that writes through its Service."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

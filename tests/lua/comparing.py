@@ -6,8 +6,6 @@ A case is an expression, or statements that begin with `local`, `do` or `return`
     ("local t = {3, 1} table.sort(t) return t, #t", "{1=1, 2=3}, 2"),
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

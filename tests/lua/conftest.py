@@ -1,7 +1,5 @@
 """A real redis-server, to compare with."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -6,8 +6,6 @@
 They leave out what docs/reference/redis-compatibility.md lists as different, such as the order of fields.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from itertools import count

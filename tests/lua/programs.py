@@ -8,8 +8,6 @@ These programs try the language. Those of `library_programs.py` use all librarie
 Programs mostly use values of the right type. Sometimes they do not, so error texts and positions are compared, too.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator

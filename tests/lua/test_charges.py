@@ -4,8 +4,6 @@ All members must end a script at the same place, also with different versions an
 exact, and older rules keep theirs.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.lua.engine import Engine

@@ -1,7 +1,5 @@
 """Scripts cannot tell `CompactFields` from a dict. Old log entries rely on that, because no version selects them."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

@@ -1,7 +1,5 @@
 """Statements, scopes, closures, values in lists, errors with their positions, and limits."""
 
-from __future__ import annotations
-
 import time
 import warnings
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Coroutines, `loadstring`, `load` and tail calls: their results, their limits, and what older log entries get."""
 
-from __future__ import annotations
-
 import gc
 import inspect
 import sys

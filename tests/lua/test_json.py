@@ -1,7 +1,5 @@
 """The library `cjson`, compared with redis-server."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

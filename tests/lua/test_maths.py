@@ -1,7 +1,5 @@
 """The library `math`, compared with redis-server."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable
@@ -92,7 +90,7 @@ def test_functions_are_as_exact_as_those_of_c(ours: Callable[[float], float], of
     for number in numbers:
         try:
             expected = of_c(number)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
         assert abs(ours(number) - expected) <= 2 * math.ulp(expected), number
 

@@ -1,7 +1,5 @@
 """The library `cmsgpack`, compared with redis-server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

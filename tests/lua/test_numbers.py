@@ -1,7 +1,5 @@
 """Numbers and texts, compared with redis-server."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable

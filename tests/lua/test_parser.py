@@ -1,7 +1,5 @@
 """The parser, compared with redis-server: both accept the same programs, and refuse others with the same text."""
 
-from __future__ import annotations
-
 import random
 import re
 from bisect import bisect_left

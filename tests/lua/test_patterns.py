@@ -1,7 +1,5 @@
 """Patterns, compared with redis-server. Both ways to search must give the same results."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import random

@@ -1,8 +1,6 @@
 """Random programs have the same results on our engine and on redis-server. `programs.py` compares more of them. They
 also take the same steps as in released versions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

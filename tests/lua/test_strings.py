@@ -1,7 +1,5 @@
 """The library `string`, compared with redis-server."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import time

@@ -1,7 +1,5 @@
 """Declared machines for tests, at module level, where their annotations can be read."""
 
-from __future__ import annotations
-
 import msgspec
 
 import raftkv

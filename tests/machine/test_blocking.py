@@ -1,12 +1,9 @@
 """Commands of a declared machine that wait for a condition."""
 
-from __future__ import annotations
-
 import pytest
 
 import raftkv
 from raftkv.commands.replies import NULL_ARRAY, OK, Error
-from raftkv.errors import ReplayDiffers
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import StateError
 from raftkv.testing import Harness
@@ -173,13 +170,13 @@ def test_a_condition_cannot_change_the_state(client, line):
     assert client.ask("LEFT bug") == 0
 
 
-def test_an_edit_of_a_served_command_is_noticed_at_a_restart(cluster, client, monkeypatch):
+def test_an_edit_of_a_served_command_leaves_the_past_alone(cluster, client, monkeypatch):
     assert client.pipeline("RELEASE 2 a", "ACQUIRE a w 0") == [OK, b"w"]
     cluster.advance(1000)
     monkeypatch.setattr(Semaphores, "PRICE", 2)
     cluster.restart(3)
-    with pytest.raises(ReplayDiffers, match="acquire"):
-        cluster.advance(500)
+    cluster.advance(500)
+    assert cluster.replicas[3].machine.state_hash() == cluster.replicas[1].machine.state_hash()
 
 
 def test_a_subclass_overrides_the_condition():

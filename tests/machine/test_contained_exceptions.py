@@ -1,7 +1,5 @@
 """An unexpected exception of one Redis command costs that command, and nothing else."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind

@@ -1,7 +1,5 @@
 """An envelope encodes to the bytes that released versions write."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

@@ -22,6 +22,8 @@ class Caller(raftkv.Machine):
 
     @raftkv.{kind}
     def failed(self, {write}) -> int | None: ...
+
+Caller.commands  # an undefined name is reported at the first use
 """
     exec(source, {"raftkv": raftkv, "__name__": __name__})
 
@@ -44,7 +46,7 @@ class Caller(raftkv.Machine):
         ({"write": "*key: str"}, "single argument"),
         ({"effect": "def call(self, error: str)", "write": "error: str"}, "ambiguous"),
         ({"effect": "def call(self, key)"}, "same annotation"),
-        ({"effect": "def call(self, key: 'Later')"}, "define its types above"),
+        ({"effect": "def call(self, key: 'Later')"}, "define its types at module level"),
         ({"effect": "def call(self, key: str | None)"}, "may get None"),
         ({"effect": "def call(self, key: str | None)", "write": "key: str | None = None, error: str = ''"}, "get None"),
     ],

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 import raftkv
-from raftkv.replica.system.formats import FORMAT_0_16, FORMAT_0_17
+from raftkv.replica.system.formats import FORMAT_0_17
 from raftkv.replica.system.machine import SystemMachine
 from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.testing import Harness
@@ -139,12 +139,12 @@ def test_a_loss_fails_the_write(declared, stored, reply, text):
         stepping_extension(declared, stored).call("OWN.STEP", "key")
 
 
-@pytest.mark.parametrize("data_format", [FORMAT_0_16, FORMAT_0_17])
+@pytest.mark.parametrize("data_format", [FORMAT_0_17 - 1, FORMAT_0_17])
 @pytest.mark.parametrize(("declared", "stored", "reply", "text"), CASES)
 def test_only_an_entry_of_an_earlier_format_succeeds(declared, stored, reply, text, data_format):
     system = SystemMachine(stepping(declared, stored))
     system.apply_record(MachineRecord(1, 1, format=data_format))
-    assert (system.write_to_machine(entry(), [[b"step"]] * 3)[-1] == reply) == (data_format == FORMAT_0_16)
+    assert (system.write_to_machine(entry(), [[b"step"]] * 3)[-1] == reply) == (data_format < FORMAT_0_17)
 
 
 @pytest.mark.parametrize(
@@ -200,6 +200,7 @@ Size = enum.Enum("Size", "small")
         (Any, Decimal("1.5"), "turn a Decimal into a str. Annotate"),
         (Any, [{"a": Size.small}], "turn a Size into"),
         (Any, Tally(), "turn a Tally into a dict"),
+        (Any, (1, [Color.red]), "turn a tuple into a list"),
     ],
 )
 def test_a_durable_effect_must_get_the_same_from_every_leader(annotation, argument, text):
@@ -209,7 +210,7 @@ def test_a_durable_effect_must_get_the_same_from_every_leader(annotation, argume
 
 @pytest.mark.parametrize(
     ("annotation", "argument"),
-    [(Decimal, Decimal("1.5")), (Size, Size.small), (set[str], {"a"}), (Tally, Tally()), (Any, (1, [Color.red]))],
+    [(Decimal, Decimal("1.5")), (Size, Size.small), (set[str], {"a"}), (Tally, Tally()), (Any, [1, [Color.red]])],
 )
 def test_other_arguments_of_durable_effects_are_taken(annotation, argument):
     assert shipping(annotation, argument).call("STEP") == b"OK"

@@ -1,7 +1,5 @@
 """maxmemory for user-defined machines."""
 
-from __future__ import annotations
-
 import pytest
 
 import raftkv

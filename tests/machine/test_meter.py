@@ -1,7 +1,5 @@
 """The meter with a clock that the test moves."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The register: small enough that its tests show how any machine is used."""
 
-from __future__ import annotations
-
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import OK, Error
 from raftkv.machine.interface import Context, ReadContext

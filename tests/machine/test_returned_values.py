@@ -1,7 +1,5 @@
 """Replies of handlers: what passes can be encoded, and nothing else passes."""
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from typing import Any

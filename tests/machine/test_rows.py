@@ -1,7 +1,5 @@
 """Encoded and mutable rows, and ranges of keys."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass

@@ -33,7 +33,7 @@ def compared(old, new):
 
 
 class Tree(msgspec.Struct):
-    children: list["Tree"] = []
+    children: list[Tree] = []
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,5 @@
 """Maps: undone exactly, copied in slices while they change, and nothing passes them by."""
 
-from __future__ import annotations
-
 import enum
 from random import Random
 from typing import Any

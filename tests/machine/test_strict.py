@@ -1,7 +1,5 @@
 """Strict mode: each forbidden call is stopped before it is made, and what is allowed goes through."""
 
-from __future__ import annotations
-
 import copy
 import datetime
 import gc

@@ -1,7 +1,5 @@
 """`handle_system_write` of a declared machine behaves like a write."""
 
-from __future__ import annotations
-
 import pytest
 
 import raftkv
@@ -9,6 +7,7 @@ from raftkv.errors import ReplayDiffers
 from raftkv.machine.register import RegisterMachine
 from raftkv.testing import Harness, conformance
 from tests.integration.cluster import Cluster, wait_until
+from tests.support.previous_format import previous_format
 
 
 class Census(raftkv.Machine):
@@ -16,7 +15,6 @@ class Census(raftkv.Machine):
     sizes: tuple[int, ...] = ()
 
     def handle_system_write(self, kind, content, context):
-        self._last_kind = kind
         self.sizes += (len(content),)
         self.announce(context.term)
         self.record(min(self.context.term, self.TERM_RECORDED_MAX))
@@ -32,6 +30,12 @@ class Census(raftkv.Machine):
     @raftkv.effect(durable=True)
     def record(self, term: int) -> None:
         pass
+
+
+class Private(Census):
+    def handle_system_write(self, kind, content, context):
+        super().handle_system_write(kind, content, context)
+        self._last_kind = kind
 
 
 class Broken(Census):
@@ -84,7 +88,18 @@ def test_an_exception_rolls_it_back(start):
     assert cluster.frontend.log.internal_errors.count == 1
 
 
-def test_an_edit_is_noticed_at_a_restart(start, monkeypatch):
+def test_it_sets_a_private_attribute_only_in_format_12(start):
+    with pytest.raises(Exception, match="_last_kind is private"):
+        Harness(Private)
+    with previous_format():
+        cluster = start(Private)
+        elect(cluster, 2)
+    assert [each.machine._last_kind for each in cluster.replicas.values()] == ["config"] * 3
+    assert [len(each.system_machine.outbox) for each in cluster.replicas.values()] == [2] * 3
+
+
+@previous_format()
+def test_an_edit_is_noticed_at_a_restart_in_format_12(start, monkeypatch):
     cluster = start(Census)
     elect(cluster, 2)
     cluster.advance(1000)

@@ -187,5 +187,5 @@ class Forgetful(Bounded):
 @pytest.mark.long
 def test_the_conformance_check_runs_timers():
     check(Bounded, processes=0)
-    with pytest.raises(Exception, match="restored machine"):
+    with pytest.raises(Exception, match="data stays in fields"):
         check(Forgetful, processes=0)

@@ -75,7 +75,7 @@ class Line:
         (Line, '{"cost":"NaN","id":null}', "must be finite"),
         (Line, '{"cost":1e99999999999999999999,"id":null}', "invalid value"),
         (Line, f'{{"cost":1,"id":null,"count":{2**64}}}', "out of range"),
-        # U+11F51 is a digit only from Python 3.12 on, so no digit outside of ASCII may pass.
+        # Each version of Unicode may add digits, such as U+11F51, so no digit outside of ASCII may pass.
         *((Bid, f'["{text}"]', "such as 19.99") for text in ("1_0", " 1", "\u0661", "\U00011f51")),
         (Bid, '[1,"buy",3]', "unknown field"),
     ],

@@ -1,7 +1,5 @@
 """What may be declared as state, as a key, and what a value becomes on its way in."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A slow name server delays a connection, and does not prevent it. No test asks a real name server."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time
@@ -13,12 +11,13 @@ import pytest
 import trio
 
 import raftkv
+from raftkv.addresses import split_address
 from raftkv.client import dialler
 from raftkv.net import dialling
 from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime.joining import joining
 from raftkv.server.embed import local_members
-from raftkv.settings import split_address
+from tests.support.cycles import cycles_left_by
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, let_run_until
 
@@ -110,3 +109,7 @@ async def test_a_client_connects_and_a_member_joins(tmp_path: Path, monkeypatch:
                 return (await client.call("RAFT.STATUS"))[b"voters"] == [1, 2]
 
             assert await let_run_until("member 2 votes", voters)
+
+
+async def test_a_failed_look_up_leaves_no_reference_cycle() -> None:
+    assert not await cycles_left_by(lambda: open_tcp_stream("unknown.test", 1), OSError)

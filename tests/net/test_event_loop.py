@@ -1,8 +1,6 @@
 """Connections of the event loop over socket pairs: partial sends, edge-triggered reading, ends. The loop's passes. And
 wakers, which the event loop's own thread and the job thread may wake at any moment."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select
@@ -203,7 +201,7 @@ def test_a_pass_does_only_a_part_of_long_work(event_loop: EventLoop) -> None:
         def __init__(self, name: str, takes_ms: int) -> None:
             self._name, self._takes_ms = name, takes_ms
 
-        def go_on(self) -> None:
+        def resume(self) -> None:
             nonlocal now_ms
             now_ms += self._takes_ms
             done.append(self._name)
@@ -223,7 +221,7 @@ def test_a_handler_with_more_to_do_continues_in_the_next_pass(event_loop: EventL
         def __init__(self) -> None:
             self.calls = 0
 
-        def go_on(self) -> None:
+        def resume(self) -> None:
             self.calls += 1
             if self.calls < 3:
                 event_loop.call_soon(self)

@@ -1,7 +1,5 @@
 """Letting clients in: all who wait at once, and not in a frenzy when the process has no descriptor left."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """The encrypted end of a connection: it must behave like a plain socket, whatever the other end does."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

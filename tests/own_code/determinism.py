@@ -3,6 +3,7 @@
 import functools
 import itertools
 import logging
+import queue
 import random
 import sys
 import time
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 import pydantic
+import sortedcontainers
 
 import raftkv
 from raftkv.commands.command import Command, Kind, command_table
@@ -231,6 +233,28 @@ class KeepsSeats(Notes):
     def keeps_seats(self, name: str) -> None:
         seats = self._halls["main"]
         seats[seats.index(None)] = self.notes[name] = name
+
+
+class KeepsSortedList(Notes):
+    def __init__(self):
+        super().__init__()
+        self._jobs = sortedcontainers.SortedList()
+
+    @raftkv.write
+    def keeps_sorted_list(self, name: str) -> None:
+        self._jobs.add(name)
+        self.notes[name] = "kept"
+
+
+class KeepsQueue(Notes):
+    def __init__(self):
+        super().__init__()
+        self._queue = queue.PriorityQueue()
+
+    @raftkv.write
+    def keeps_queue(self, name: str) -> None:
+        self._queue.put(name)
+        self.notes[name] = "kept"
 
 
 class Counts(Notes):

@@ -1,7 +1,5 @@
 """What a row of `table.py` consists of, and what each row has to show."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any, NamedTuple
@@ -19,6 +17,7 @@ class Use(NamedTuple):
     write, read: command lines, in which KEY stands for a new lowercase word. The read shows what the write stored.
     refusal: a pattern for the error. Empty: the write succeeds.
     at_load: the code is refused when it is loaded.
+    only_before_outcomes: the refusal holds only in data format 12.
     """
 
     code: type[raftkv.StateMachine] | raftkv.Extension
@@ -26,6 +25,11 @@ class Use(NamedTuple):
     read: str = ""
     refusal: str = ""
     at_load: bool = False
+    only_before_outcomes: bool = False
+
+    @property
+    def with_outcomes(self) -> Use:
+        return Use(self.code, self.write, self.read) if self.only_before_outcomes else self
 
     @property
     def shares_members(self) -> bool:

@@ -3,8 +3,6 @@
 The previous release loads these classes, too.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Annotated

@@ -1,16 +1,18 @@
-"""Data that the previous release has written with the mistakes of `storing.py` and `tests/support/visits.py`."""
+"""Data that earlier releases have written with the mistakes of `storing.py` and `tests/support/visits.py`."""
 
 import pytest
 
 from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, ReplyError, wait_until
+from tests.integration.test_old_releases import is_active
 from tests.support.forked import run_raftkv
-from tests.support.releases import LAST_RELEASE, use_release
+from tests.support.releases import LAST_RELEASE, RELEASES, restart_all_with, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 PAYMENTS = ["STORE_SUBCLASS a", "STORE_ATTRIBUTE a", "CHARGE_UNTYPED b", "STORE_CARD a"]
 VISITS = ["VISIT a", "COUNT a", "VISIT b"]
+FORMAT = f"data format {RELEASES[LAST_RELEASE].data_format}"
 
 
 def pipeline(member, lines):
@@ -51,20 +53,23 @@ def test_a_held_upgrade_with_sessions_is_verified_and_rolled_back(tmp_path, mach
     checkout, cluster = check_out(LAST_RELEASE), Cluster(tmp_path, 3, "--machine", machine)
     first, *others = cluster
     for member in cluster:
-        use_release(member, checkout)
+        use_release(member, check_out("0.16.0") if writes is PAYMENTS else checkout)
 
-    def write(member):
+    def write(member, writes):
         cluster.wait_leader()
         [session] = pipeline(member, ["RAFT.SESSION OPEN"])
         pipeline(member, [*writes, f"RAFT.ONCE {session} 1 {writes[-1]}"])
         return pipeline(member, reads)
 
     with cluster:
-        acknowledged = write(first)
+        acknowledged = write(first, writes)
+        if writes is PAYMENTS:  # 0.17.0 refuses all but the last, once its format is in force
+            restart_all_with(cluster, checkout)
+            wait_until("0.17.0 is active", lambda: all(each.status() and is_active(each, FORMAT) for each in cluster))
         restart(cluster, first, None)
         assert_verified(cluster)
         assert pipeline(first, reads) == acknowledged
-        acknowledged = write(first)
+        acknowledged = write(first, writes[-1:] if writes is PAYMENTS else writes)
         assert_verified(cluster)
         first.terminate()
         use_release(first, checkout)

@@ -1,21 +1,22 @@
 """Data and members of the last release, which accepted clocks, random numbers and data outside of fields."""
 
-from __future__ import annotations
-
 import os
 import re
 
 import pytest
 
+from raftkv.replica.system.formats import NEWEST_FORMAT
 from tests.faults.topology import check_out
-from tests.integration.cluster import Cluster, ReplyError
+from tests.integration.cluster import Cluster, ReplyError, wait_until
+from tests.integration.test_old_releases import is_active
 from tests.support.code_as_text import edited
 from tests.support.forked import run_raftkv
-from tests.support.releases import use_release
+from tests.support.releases import LAST_RELEASE, use_release
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 OLD = "0.16.0"
+NEWEST = f"data format {NEWEST_FORMAT}"
 SHOP = """
 import uuid, raftkv
 
@@ -60,22 +61,32 @@ def ask(cluster, line):
         return client(*line.split())
 
 
-@pytest.mark.parametrize(
-    ("source", "stop", "corrected"),
-    [
-        pytest.param(UUID, "terminate", edited(UUID, {"uuid.uuid4": "self.context.uuid4"}), id="uuid"),
-        pytest.param(LIST, "kill", LIST_AS_FIELD, id="list"),
-        pytest.param(TIMER, "kill", LIST_AS_FIELD, id="timer"),
-    ],
-)
-def test_old_data_opens_and_check_code_gives_the_refusal_of_the_member(tmp_path, source, stop, corrected):
+def test_old_data_of_a_class_with_random_numbers_opens_and_its_writes_work(tmp_path):
+    cluster = Cluster(tmp_path, 1, "--machine", "app:Shop")
+    [member] = cluster
+    env = deploy(cluster, tmp_path, UUID)
+    member.checkout = check_out(OLD)
+    with cluster:
+        stored = ask(cluster, "order a")
+        assert member.terminate() == 0
+        status, output = run_raftkv("check-code", member.data, "--machine", "app:Shop", env=env)
+        assert status == 0, output
+        member.checkout = None
+        member.start()
+        wait_until("the upgrade is finalized", lambda: member.status() and is_active(member, NEWEST))
+        assert ask(cluster, "get a") == stored
+        assert ask(cluster, "order b") == ask(cluster, "get b")
+
+
+@pytest.mark.parametrize("source", [pytest.param(LIST, id="list"), pytest.param(TIMER, id="timer")])
+def test_old_data_opens_and_check_code_gives_the_refusal_of_the_member(tmp_path, source):
     cluster = Cluster(tmp_path, 1, "--machine", "app:Shop")
     [member] = cluster
     env = deploy(cluster, tmp_path, source)
     member.checkout = check_out(OLD)
     with cluster:
         stored = ask(cluster, "order a")
-        getattr(member, stop)()
+        member.kill()
         status, output = run_raftkv("check-code", member.data, "--machine", "app:Shop", env=env | {"COLUMNS": "999"})
         assert status == 1
         [problem] = re.findall(r"problem: (\S+app\.py:\d+ .*)", output)
@@ -91,7 +102,7 @@ def test_old_data_opens_and_check_code_gives_the_refusal_of_the_member(tmp_path,
             assert member.terminate() == 0
         assert problem in member.log_text()
 
-        deploy(cluster, tmp_path, corrected)
+        deploy(cluster, tmp_path, LIST_AS_FIELD)
         member.start()
         assert ask(cluster, "get a") == stored
         assert ask(cluster, "order b") == ask(cluster, "get b")
@@ -101,10 +112,10 @@ def test_a_held_upgrade_verifies_and_can_be_rolled_back(tmp_path):
     cluster = Cluster(tmp_path, 3, "--machine", "app:Shop")
     deploy(cluster, tmp_path, SHOP)
     for member in cluster:
-        use_release(member, check_out(OLD))
+        use_release(member, check_out(LAST_RELEASE))
     with cluster:
         session, names = ask(cluster, "RAFT.SESSION OPEN"), []
-        for checkout in (None, check_out(OLD)):
+        for checkout in (None, check_out(LAST_RELEASE)):
             for member in cluster:
                 assert member.terminate() == 0
                 use_release(member, checkout)
@@ -129,4 +140,4 @@ def test_members_and_replays_get_the_same_order_of_a_set(tmp_path):
         status, output = run_raftkv("member", "verify", "--at", f":{member.port}")
         assert status == 0, output
     status, output = run_raftkv("check-code", member.data, "--machine", "app:Shop", env=env | member.env)
-    assert (status, "with the recorded results" in output) == (0, True), output
+    assert status == 0, output

@@ -1,7 +1,5 @@
 """One member under test. The test plays the other members: it sends their messages, and reads the answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftkv.raft.messages import Append, AppendReply, Entry, EntryKind, RaftMessage, VoteReply, VoteRequest

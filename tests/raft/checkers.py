@@ -6,8 +6,6 @@ each check looks only at what the step has changed. A broken rule raises `Violat
 with the name of the rule.
 """
 
-from __future__ import annotations
-
 import traceback
 from typing import NamedTuple
 

@@ -15,8 +15,6 @@ disk does. A restart builds `Log` and `Node` from the disk alone.
 Each member has its own clock. `tick` moves only one of them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 from itertools import permutations

@@ -5,8 +5,6 @@ describes the bug. `MUTANTS` names the rules that the bug may break. Some schedu
 them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter

@@ -9,8 +9,6 @@ network; replace a connection. At the end the faults stop. Then the cluster must
 time. This finds members that get stuck.
 """
 
-from __future__ import annotations
-
 import contextlib
 import traceback
 from collections.abc import Callable

@@ -33,8 +33,6 @@ The output has a line for each delivered message, and below it, indented, what t
 COMMAND`` prints only the changes. A message appears when it is delivered, not when it is sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import groupby
 from typing import Any

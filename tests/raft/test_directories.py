@@ -1,7 +1,5 @@
 """Only the directory that the membership lists counts. Member N begins with token N0, and member 1 leads."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

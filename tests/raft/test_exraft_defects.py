@@ -4,8 +4,6 @@ Each docstring tells what ExRaft did. The numbers are those of the list of bugs.
 tests/replica/test_exraft_callbacks.py. E12 and E13 are tested here with members that never change.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import NotLeader

@@ -1,7 +1,5 @@
 """The rules of follower commit that concern one member of the core. tests/simulation/ has those of whole clusters."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.membership import Membership

@@ -1,7 +1,5 @@
 """The rules that keep reads by lease from returning old values, with one test for each (`raft/reads.py`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import LeaseInForce

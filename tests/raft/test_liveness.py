@@ -1,8 +1,6 @@
 """The effect of liveness heartbeats from other members, and the effects that they must not have
 (`raft/election.py`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.messages import Heartbeat, VoteReply, VoteRequest

@@ -4,8 +4,6 @@ Hypothesis changes both in the same way: it appends, cuts, syncs, commits, remov
 part of the log is the part that was synced.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st

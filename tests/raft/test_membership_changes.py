@@ -1,8 +1,6 @@
 """Changes of the members: the rules of section 6 of the paper and chapter 4 of the thesis, and bugs of other
 projects."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import InvalidMembership, LastServer, NotLeader, ProtocolError, UnstableConfig, UnstableLeader

@@ -5,8 +5,6 @@ one rule in our own words. The test says so where raftkv goes beyond the paper: 
 faster search for the last matching entry. Sections 5.1 to 8 are in `test_paper_sections.py`.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.messages import (

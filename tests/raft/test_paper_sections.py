@@ -4,8 +4,6 @@ Each docstring begins with the section, and states one sentence of it in our own
 `test_paper.py`. Figures 7 and 8 are stories in `scripts/`.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """The arithmetic of majorities is compared with simple definitions that count members."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

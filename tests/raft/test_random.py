@@ -3,8 +3,6 @@
 `(seed, count)` decides everything. ``Schedule(seed, count).run(STEPS)`` repeats one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

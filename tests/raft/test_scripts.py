@@ -6,8 +6,6 @@ script, or after an intended change of behaviour. Then read the difference line 
 about the protocol, and explain in the commit why it has changed. A difference that you cannot explain is a bug.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

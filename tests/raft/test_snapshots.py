@@ -1,7 +1,5 @@
 """Logs that begin with a snapshot, and followers that need one (paper, section 7)."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import BrokenInvariant

@@ -1,7 +1,5 @@
 """Leadership transfer (thesis, 3.10), and leaders that must step down because their disk hangs."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import HandingOver, NotLeader, NotVoter

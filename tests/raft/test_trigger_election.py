@@ -1,7 +1,5 @@
 """An operator triggers an election (ExRaft's trigger_election): one test for each sentence of the contract."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.messages import Append, VoteReply, VoteRequest

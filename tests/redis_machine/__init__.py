@@ -1,3 +1,1 @@
 """Tests of `raftkv/redis`."""
-
-from __future__ import annotations

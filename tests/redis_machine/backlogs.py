@@ -1,7 +1,5 @@
 """Scripts as job queues have them, and small limits under which little data is a backlog."""
 
-from __future__ import annotations
-
 import json
 
 from raftkv.lua import values

@@ -5,8 +5,6 @@
 The output must be the same with RAFTKV_PURE=1, which packs nothing and has no tables (`tests/test_compiled_packed.py`).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from itertools import islice
@@ -49,6 +47,8 @@ zrangebylex Z - +; zlexcount Z [1 +; zcount Z F F; zmscore Z * N; smismember S *
 georadius Z 0 0 20000 km; geopos Z N; zadd Z xx ch F N; zadd Z gt incr F N; srandmember S; zrandmember Z; sort Z
 ltrim L R -2; lrem L R V; linsert L after V V; lpos L V rank R count C; lmpop 2 L L right count C; zpopmax Z C
 zremrangebyscore Z F F; zremrangebyrank Z R R; zremrangebylex Z [1 (3; zmpop 2 Z Z max count C; zrangestore Z Z R R
+zmove Z Z min; zmove Z Z max count C; zmove Z Z byscore F F; zmovemember Z Z members 2 N N; sismember S N xx
+saddex S px 50 members 1 N; saddex S members 2 N N; spexpire S 50 members 1 N; spersist S members 1 N
 sdiffstore S S S; sinterstore S S S; hsetex H fields 1 N V; sscan S 2000000000 count C; blpop L L 0; bzpopmax Z 0
 """
 # X: mostly a stream. T: an ID. B: a larger count. "^" stands for the ID "*".
@@ -59,7 +59,7 @@ xrevrange X + - count C; xrevrange X T - count B; xread count C streams X T; xre
 xgroup create X g 0; xreadgroup group g N count C streams X >; xreadgroup group g N streams X 0; xack X g * T
 xclaim X g N 0 * T; xautoclaim X g N 0 T count C; xtrim X maxlen B acked; xtrim X maxlen ~ B limit B; copy X X replace
 """
-WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0; blmovem L L left right 0 exactly 2 obo"
+WAITING = "blpop L L 0; blmove L L left right 0; bzpopmin Z 0; blmovem L L left right 0 exactly 2 obo; bzmove Z Z min 0"
 
 KEYS = {letter: [b"%b%d" % (letter.lower().encode(), number) for number in range(1, 4)] for letter in "HSZLX"}
 ALL_KEYS = [key for keys in KEYS.values() for key in keys]
@@ -147,6 +147,7 @@ def run(chance: Random, entries: int, *, has_streams: bool) -> Iterator[str]:
         parts += islice(walk, chance.choice((0, 1, 1)))
         if index % 25 == 0:
             yield f"parts {crc32(repr([part for part in (*parts, *walk) if part not in EMPTY_PARTS]).encode())}"
+            machine.keyspace.merge_frozen()  # until then, `subexpiry` may count a deleted collection
             yield f"state {machine.state_hash().hex()} {machine.info()}"
             if chance.random() < 0.2:
                 machine.restore(iter(list(machine.snapshot())))

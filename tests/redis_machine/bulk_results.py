@@ -1,14 +1,10 @@
-"""Results that members must agree on, with any version of numpy and msgspec, and without numpy.
-
-``python -m tests.redis_machine.bulk_results`` prints them, so that `.ci/try-lowest` can compare two environments.
-"""
+"""Results that members must agree on, with and without numpy."""
 
 import struct
 from math import nextafter
 from random import Random
 
 from raftkv.commands.numbers import shortest_text
-from raftkv.portable.numpy_import import OPTIONAL_NUMPY, import_numpy
 from raftkv.redis.math import hll
 from raftkv.redis.types.string.bitmaps import count_ones
 
@@ -35,9 +31,3 @@ def results(seed):
     ones = count_ones(chance.randbytes(chance.randrange(100_000)))
     stored = hll.with_merged(hll.dense(hll.EMPTY), both, 0)
     return one, stored, hll.estimate(one), hll.estimate(both), ones, [*map(shortest_text, doubles(chance))]
-
-
-if __name__ == "__main__":
-    OPTIONAL_NUMPY.module = import_numpy()
-    for number in range(200):
-        print(results(number))

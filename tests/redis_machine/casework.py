@@ -10,8 +10,6 @@ are inside "double quotes". Backslash escapes are those of Python. Four special 
                  and options of the case, but gives other replies, or where only the text of a script has them
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

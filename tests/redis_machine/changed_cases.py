@@ -9,8 +9,6 @@ difference together with the lines before it. The exit code is 1 if there was an
 Two errors count as equal. A changed line often has several mistakes, and differences.py allows another one of them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from random import Random
@@ -36,7 +34,7 @@ UNCHANGED: Final = frozenset(b"bitfield expire expireat getex pexpire pexpireat 
 
 LEFT_OUT: Final = frozenset(
     (
-        b"blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xread xreadgroup"  # they would wait
+        b"blmove blmpop blpop brpop brpoplpush bzmove bzmpop bzpopmax bzpopmin xread xreadgroup"  # they would wait
         b" hrandfield randomkey spop srandmember zrandmember"  # their replies depend on chance
         b" bitcount eval eval_ro fcall function hscan object scan sort sort_ro sscan xsetid"  # see differences.py
         b" zlexcount zrange zrangebylex zrangestore zremrangebylex zrevrangebylex"

@@ -5,8 +5,6 @@ The tests that compare raftkv with a real server use the sets below. So this fil
 difference.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 
@@ -24,7 +22,12 @@ NEWER_LEFT_OUT: Final = {
     "CLIENT IMPORT-SOURCE": "`raftkv import` does not need it",
     "CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT": "use `raftkv move`",
     "CLUSTER SYNCSLOTS, TRIMSLOTS, XIDMPRECORD": "internal server-to-server commands",
-    "EXEC with conditions": "Valkey 9.1 does not have it yet; use WATCH or a script",
+    "Roaring bitmaps as a type, BITCONVERT, BITROAROP": "a long string shares its zeros already, so it stays small "
+    "if it is sparse. Imports and RESTORE turn such a bitmap into a string, with offsets below 2^32",
+    "path hashes (PHSET and its relatives)": "out of scope; use hashes with a common prefix, or JSON. An import names "
+    "these keys, and leaves them out",
+    "ACL roles, ACL DIGEST": "users are replicated, so all members have the same ones, each with its own rules",
+    "CONFIG INFO": "the [settings reference](settings.md) describes each setting",
 }
 """What servers after Redis 7.0 have, and raftkv has not -> why, or what to do in its place."""
 
@@ -32,7 +35,7 @@ OWN_WORDS: Final = frozenset({"summary", "complexity", "notes", "replaced_by"})
 """Fields of the command table with the same meaning in other words. (In `history` the version numbers are the same.)"""
 
 _OF_SETS: Final = ("smembers", "sscan", "sinter", "sunion", "sdiff", "spop", "srandmember", "zscan")
-UNORDERED: Final = frozenset({"keys", "scan", "hkeys", "hvals", "hgetall", "hscan", *_OF_SETS})
+UNORDERED: Final = frozenset({"keys", "scan", "bless", "hkeys", "hvals", "hgetall", "hscan", *_OF_SETS})
 """Commands whose reply has the same members in another order."""
 
 OVERDUE_COUNTED: Final = frozenset({"dbsize", "randomkey"})
@@ -42,8 +45,11 @@ PFADD_ELEMENTS_MAX: Final = 8
 """With more elements, PFADD notices corruption that Redis may miss."""
 
 REENCODING: Final = frozenset({"sort", "sort_ro"})
-REENCODED: Final = (b"listpack", b"skiplist")
+REENCODED: Final = ((b"listpack", b"skiplist"), (b"listpack", b"btree"))
 """After these commands, OBJECT ENCODING of a sorted set may be the first word in raftkv and the second in Redis."""
+
+LAST_SECOND: Final = (9223372036854776, -9223372036854775)
+"""EXPIRETIME of a key with the latest possible deadline: in raftkv, and in Redis, where the rounding overflows."""
 
 STORED_DISTANCES: Final = 1e-12
 """The relative error that a stored distance may have. It is usually below 1e-15. Near the opposite side of the earth,
@@ -132,7 +138,7 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "maxmemory",
-        "covers the whole process, which uses about 85 MB when empty. Eviction stops at three quarters of the space "
+        "covers the whole process, which uses about 95 MiB when empty. Eviction stops at three quarters of the space "
         "that the limit leaves for data",
         "eviction cannot help if something else fills the memory",
     ),
@@ -362,7 +368,8 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "RESTORE",
-        "also reads payloads from Redis 7.2 to 8.8 and Valkey, and always validates them, as with "
+        "also reads payloads from any later Redis and from Valkey, if it knows the type. A Roaring bitmap becomes a "
+        "string of up to 64 MB, and is refused in a script. Payloads are always validated, as with "
         "`sanitize-dump-payload yes`. Strings may decompress to 512 MiB in total. The element count is limited to 2 "
         "million plus a quarter of the payload's size in bytes. IDLETIME and FREQ are validated but ignored",
         "a payload must not crash a member later, and access statistics are not replicated",
@@ -490,12 +497,13 @@ DIFFERENCES: Final = (
     ),
     KeyDifference(
         "CLIENT LIST, KILL, PAUSE, UNPAUSE and UNBLOCK in a transaction",
-        "return an error and do nothing, unless they concern only this member",
-        "a transaction cannot wait for other members",
+        "return an error and do nothing, unless they concern only this member. So does PAUSE beside writes in flight",
+        "a transaction cannot wait for other members or clients",
     ),
     KeyDifference(
         "CLIENT PAUSE",
-        "lets commands in flight finish, and ends at a member that restarts; CLIENT UNPAUSE is never paused",
+        "ends at a member that restarts, and does not stop keys from expiring, or a client that is already blocked "
+        "from being served; CLIENT UNPAUSE is never paused",
         "a pause is not in the log, and a long pause must be cancellable",
     ),
     KeyDifference(
@@ -640,6 +648,9 @@ OLDER_ERRORS: Final = (
 )
 """A part of an error text in raftkv, and what Redis 7.0 has in its place."""
 
+REDIS_8_ERRORS: Final = (("DURATION must be between 0", "DURATION must be between 1"),)
+"""The same for Redis 8.8."""
+
 VALKEY_ERRORS: Final = (
     ("an ID, '+', or '$'", "an ID or '$'"),
     ("redis.", "server."),
@@ -657,6 +668,7 @@ VALKEY_ERRORS: Final = (
     ("Error registering functions: ERR Function already", "Function already"),
     ("client-id should be greater than 0", "syntax error"),
     ("Invalid client ID", "syntax error"),
+    ("The `numids` parameter must match the number of arguments", "syntax error"),
 )
 """A part of an error text in raftkv, and what newer servers have in its place. A star stands for an argument."""
 
@@ -711,18 +723,35 @@ NEWER_DIFFERENCES: Final = (
         "as in Redis 8",
     ),
     KeyDifference(
-        "members of sets and sorted sets with a TTL",
-        "do not exist",
-        "neither Redis 8.10 nor Valkey 9.1 has commands for them",
+        "BLESS GET, BLESS SCAN",
+        "are writes to the log, and read-only scripts cannot call them",
+        "a command is routed by its first word",
+    ),
+    KeyDifference(
+        "protected keys above maxmemory",
+        "if no other key can be evicted, writes get `-OOM` at the limit. Redis allows some more memory",
+        "the limit protects the process",
+    ),
+    KeyDifference(
+        "BITRANGEINTARRAY",
+        "rejected if it would return more than 2,000,000 offsets; use LIMIT",
+        "the member would stall",
+    ),
+    KeyDifference(
+        "EXEC, SISMEMBER and MOVE with further arguments",
+        "have the options and errors of Valkey 9.2. Redis reports a wrong number of arguments",
+        "the options change their arity",
     ),
     KeyDifference(
         "DUMP, FUNCTION DUMP",
-        "use RDB version 10 and the Redis 7.0 formats, including for streams and scores. Only field TTLs, IDMP and "
-        "XNACK need newer formats. In the old format, a consumer's `active-time` becomes its `seen-time`",
+        "use RDB version 10 and the Redis 7.0 formats, including for streams and scores. Only TTLs of fields and "
+        "members, IDMP and XNACK need newer formats. In the old format, a consumer's `active-time` becomes its "
+        "`seen-time`",
         "every server from Redis 7.0 on can restore it",
     ),
     KeyDifference(
         "OBJECT ENCODING, OBJECT REFCOUNT",
+        "a large sorted set is `skiplist`, where Redis 8.12 reports `btree`, and "
         "a short list is `quicklist` and a small set of strings `hashtable`, where newer servers report `listpack`. A "
         "string is `embstr` up to 44 bytes, regardless of its key. Small integers are shared",
         "as in Redis 7.0: snapshots do not record whether a value was ever large",
@@ -732,11 +761,6 @@ NEWER_DIFFERENCES: Final = (
         "use the shortest representation. Redis prints more digits for about one number in 300, and Redis 7.0 prints "
         "17",
         "it is the same number",
-    ),
-    KeyDifference(
-        "XINFO",
-        "lacks `nacked-count`. Producer fields appear only once IDMP or XCFGSET has been used",
-        _AS_IN_7,
     ),
     KeyDifference(
         "`entries-read` and `lag` of a group, in Valkey",
@@ -794,8 +818,39 @@ NEWER_DIFFERENCES: Final = (
     ),
     KeyDifference(
         "MSETEX and SET with IFEQ, in Valkey",
-        "MSETEX emits `expire` before `set`, and has a different error message for a wrong key count. IFEQ may be "
-        "repeated",
+        "MSETEX emits `expire` before `set`, and has a different error message for a wrong key count. IFEQ and "
+        "IFNE may be repeated",
+        "as in Redis",
+    ),
+    KeyDifference(
+        "INCREX, in Valkey",
+        "of several mistakes, the error names the first; Valkey names a syntax error before a wrong number",
+        "as in Redis",
+    ),
+    KeyDifference(
+        "XDELEX and XACKDEL, in Valkey",
+        "the option may follow the IDs, and only a deletion triggers WATCH. XDELEX with ACKED returns 2 for a missing "
+        "ID that a group has not reached; Valkey returns -1. A wrong number of IDs has a different error message",
+        "as in Redis",
+    ),
+    KeyDifference(
+        "WATCH of a stream, in Valkey 9.2",
+        "a change of its consumer groups, or XSETID, does not abort the transaction",
+        "as in Redis",
+    ),
+    KeyDifference(
+        "FUNCTION LOAD of a library that registers a name twice",
+        "returns an error, as in Redis 7.0 and Valkey. Redis 8.12 keeps the last function",
+        "one of the two functions could never be called",
+    ),
+    KeyDifference(
+        "EXPIRETIME of a key that expires at `2**63 - 1` milliseconds",
+        "returns that time in seconds; Redis returns a negative number",
+        "Redis overflows when it rounds",
+    ),
+    KeyDifference(
+        "an empty limit of a range of scores, DELEX without a condition, in Valkey",
+        "the limit is 0, and DELEX deletes the key. Valkey refuses both",
         "as in Redis",
     ),
     KeyDifference(
@@ -877,7 +932,7 @@ NEWER_DIFFERENCES: Final = (
         "these do not apply to raftkv, or counting them would slow down all commands",
     ),
     KeyDifference(
-        "CONFIG SET of set-max-listpack-entries, slowlog-entry-max-argc and other newer settings",
+        "CONFIG SET of set-max-listpack-entries, bitmap-default-roaring and other newer settings",
         "accepted and reported, but ignored. Those that would imply a guarantee, such as hide-user-data-from-log, "
         "locale-collate and stream-idmp-duration, accept only their default. `loglevel nothing` still logs errors. "
         "log-format takes raftkv's values, and cluster-slot-stats-enabled only yes or no",
@@ -889,10 +944,9 @@ NEWER_DIFFERENCES: Final = (
         "ACL rules must mean the same across raftkv versions",
     ),
     KeyDifference(
-        "a client blocked on several keys that one transaction or script changes",
-        "is served from the first key that became ready. Newer servers rerun the command: XREAD and XREADGROUP return "
-        "all streams with new entries, and blocking pops return -WRONGTYPE if an earlier key has another type",
-        "as in Redis 7.0: serving a blocked client must not take longer with more keys",
+        "a blocking pop or XREAD on several keys, one of which gets another type",
+        "is served from a key that is ready. Newer servers rerun the command, and may return -WRONGTYPE",
+        _AS_IN_7,
     ),
     KeyDifference(
         "CLIENT NO-TOUCH",

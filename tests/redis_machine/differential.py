@@ -11,8 +11,6 @@ rare.
 a little. side_by_side.py sends the sequences to two servers.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 
@@ -27,7 +25,14 @@ from raftkv.redis.rdb.type_numbers import HASH, LIST_QUICKLIST_2, SET, SET_INTSE
 from raftkv.redis.registry import BUILT_IN, SPECS
 from raftkv.redis.types.stream.producers import Producers
 from raftkv.redis.types.stream.value import Stream
-from tests.redis_machine.differences import ENCODINGS_HERE, REENCODED, REENCODING, STORED_DISTANCES, UNORDERED
+from tests.redis_machine.differences import (
+    ENCODINGS_HERE,
+    LAST_SECOND,
+    REENCODED,
+    REENCODING,
+    STORED_DISTANCES,
+    UNORDERED,
+)
 from tests.redis_machine.lines import (
     bitmaps,
     blocking,
@@ -45,7 +50,7 @@ from tests.redis_machine.lines import (
     strings,
     zsets,
 )
-from tests.redis_machine.newer_servers import without_activity
+from tests.redis_machine.newer_servers import with_fields_of, without_activity
 from tests.redis_machine.servers import Server
 from tests.redis_machine.words import DATABASES, KEYS, Argv, line_of_syntax, value
 
@@ -81,7 +86,7 @@ for _spec in SPECS:
 _GENERIC = st.one_of(
     [each for name, each in generic.LINES.items() if name not in generic.SELDOM] + [objects.LINES["object"]]
 )
-_SOON_OVER = {"getex", "hpexpire", "pexpire", "psetex", "set"}
+_SOON_OVER = {"getex", "hpexpire", "spexpire", "pexpire", "psetex", "set"}
 """With random words, these create keys that expire in some milliseconds: earlier on one server than on the other."""
 
 _WRONG_COUNTS = (
@@ -137,9 +142,11 @@ def same_reply(argv: Argv, ours: Any, theirs: Any, sent_names: set[str] | frozen
     name = argv[0].lower()
     if name.decode() in UNORDERED:
         return _shown(_sorted(ours)) == _shown(_sorted(theirs))
+    if name == b"expiretime" and (ours, theirs) == LAST_SECOND:
+        return True
     if name in _TIME_SCALE_MS and type(ours) is type(theirs) is int and min(ours, theirs) >= 0:
         return bool(abs(ours - theirs) * _TIME_SCALE_MS[name] <= REMAINING_SLACK_MS)
-    if name[:1] == b"h" and name[1:] in _TIME_SCALE_MS and type(ours) is type(theirs) is list:
+    if name[:1] in (b"h", b"s") and name[1:] in _TIME_SCALE_MS and type(ours) is type(theirs) is list:
         return len(ours) == len(theirs) and all(
             same_reply([name[1:]], *pair) for pair in zip(ours, theirs, strict=True)
         )
@@ -155,9 +162,10 @@ def same_reply(argv: Argv, ours: Any, theirs: Any, sent_names: set[str] | frozen
         return type(ours) is type(theirs) and (not isinstance(theirs, Error) or ours == theirs)
     if name == b"object" and isinstance(theirs, bytes) and ours in ENCODINGS_HERE.get(theirs, ()):
         return True
-    if name == b"object" and (ours, theirs) == REENCODED and sent_names & REENCODING:
+    if name == b"object" and (ours, theirs) in REENCODED and sent_names & REENCODING:
         return True
     if name in (b"xinfo", b"xpending"):
+        ours = with_fields_of(theirs, ours)
         return _shown(_without_times(without_activity(ours))) == _shown(_without_times(without_activity(theirs)))
     if name == b"xreadgroup" and b"CLAIM" in argv:
         return _shown(_claimed(ours)) == _shown(_claimed(theirs))
@@ -245,7 +253,7 @@ def _stream_digest(payload: bytes) -> Any:
 
 def _same_or_near(ours: Any, theirs: Any) -> bool:
     if isinstance(ours, list) and isinstance(theirs, list):
-        return len(ours) == len(theirs) and all(map(_same_or_near, ours, theirs))
+        return len(ours) == len(theirs) and all(map(_same_or_near, ours, theirs, strict=False))
     return bool(ours == theirs) or abs(float(ours) - float(theirs)) <= STORED_DISTANCES * float(theirs)
 
 

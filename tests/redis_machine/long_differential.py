@@ -6,8 +6,6 @@ Prints how many sequences and commands there were, and for each difference the s
 seed gives other sequences. The exit code is 1 if there was any difference.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os
@@ -22,6 +20,7 @@ from hypothesis import HealthCheck, given, seed, settings
 from tests.redis_machine import server_commands
 from tests.redis_machine.casework import run_on_connection, run_on_machine
 from tests.redis_machine.differential import FAMILIES, families
+from tests.redis_machine.exec_conditions import compare_conditions
 from tests.redis_machine.newer_servers import OPTIONS
 from tests.redis_machine.servers import Server
 from tests.redis_machine.side_by_side import MARKS, MODES, Marks, Mode, Sides
@@ -36,6 +35,7 @@ Sequence = list[tuple[int, Argv]]
 
 TABLES = "tables of cases"
 SERVER = "server"
+CONDITIONS = "conditions"
 
 
 class Tally:
@@ -110,6 +110,17 @@ def play_notifications(port: int, server: Server, family: str, seed_number: int,
     return tally
 
 
+def play_conditions(port: int, server: Server, seed_number: int, most: int, *, resp3: bool) -> Tally:
+    tally, chance = Tally(), Random(seed_number)
+    try:
+        for _ in range(most):
+            tally.commands += compare_conditions(port, server, chance, resp3=resp3)
+            tally.sequences += 1
+    except AssertionError as error:
+        tally.failures.append(str(error))
+    return tally
+
+
 def play_server_commands(program: str, server: Server, seed_number: int, most: int, *, in_cluster: bool) -> Tally:
     tally, chance = Tally(), Random(seed_number)
     with server_commands.both_servers(program, server.kind, in_cluster=in_cluster) as ports:
@@ -125,7 +136,7 @@ def play_server_commands(program: str, server: Server, seed_number: int, most: i
 
 
 def play_family(program: str, seed_number: int, most: int, family: str) -> dict[str, Tally]:
-    """Return a tally for each mode. `family` may also be TABLES or SERVER."""
+    """Return a tally for each mode. `family` may also be TABLES, SERVER or CONDITIONS."""
     with start_redis_server("--databases", str(DATABASES), "--hz", "500", program=program) as port:
         server, tallies = Server.at(port), dict[str, Tally]()
         with RespConnection(port) as connection:
@@ -133,6 +144,11 @@ def play_family(program: str, seed_number: int, most: int, family: str) -> dict[
                 connection.call(b"CONFIG", b"SET", name.encode(), text.encode())
         if family == TABLES:
             tallies = {f"RESP{protocol}": play_cases(port, server, protocol) for protocol in (2, 3)}
+        elif family == CONDITIONS:
+            with RespConnection(port) as connection:
+                has_conditions = connection.call(b"COMMAND", b"INFO", b"EXEC")[0][1] < 0
+            for protocol in (2, 3) if has_conditions else ():
+                tallies[f"RESP{protocol}"] = play_conditions(port, server, seed_number, most, resp3=protocol == 3)
         elif family != SERVER:
             for number, mode in enumerate(MODES):
                 tallies[mode.name] = play_random(port, server, mode, family, seed_number * len(MODES) + number, most)
@@ -152,12 +168,12 @@ def main() -> int:
     options = argparse.ArgumentParser(description=__doc__)
     options.add_argument("--seed", type=int, default=1)
     options.add_argument("--sequences", type=int, default=100, help="of each family in each mode")
-    options.add_argument("--family", choices=[*FAMILIES, SERVER], help="this one alone")
+    options.add_argument("--family", choices=[*FAMILIES, SERVER, CONDITIONS], help="this one alone")
     options.add_argument("--against", default="redis-server", help="redis8, valkey, or the path of a server")
     options.add_argument("--cache", type=Path, default=Path.home() / ".cache/raftkv", help="for installed servers")
     given_options = options.parse_args()
     program = server_program(given_options.against, given_options.cache)
-    chosen = [given_options.family] if given_options.family else [*FAMILIES, SERVER, TABLES]
+    chosen = [given_options.family] if given_options.family else [*FAMILIES, SERVER, CONDITIONS, TABLES]
     play, total = partial(play_family, program, given_options.seed, given_options.sequences), Tally()
     print(f"{'family':16} {'mode':15} {'sequences':>9} {'commands':>9} {'failures':>8}", flush=True)
     workers = min(len(chosen), len(os.sched_getaffinity(0)))

@@ -4,8 +4,6 @@ limits, shows their steps, and compares their results with redis-server::
     python -m tests.redis_machine.long_scripts
 """
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

@@ -1,8 +1,6 @@
 """`python -m tests.redis_machine.long_waiting --sequences 5000` runs many random sequences of blocking commands on the
 machine or a cluster, and on a real redis-server. See waiting.py."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 

@@ -6,8 +6,6 @@ out of the server's reply. The rest is compared as usual, so any other fault in 
 difference would leave the servers with different data, `prepared` or servers.py avoids it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import chain, pairwise
@@ -17,20 +15,26 @@ from raftkv.commands.replies import Error
 from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.handlers.arguments import EXPIRY_UNITS
 from raftkv.redis.rdb.payload import FOOTER_BYTES, payload_of, value_of, with_footer
-from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
+from raftkv.redis.rdb.type_numbers import EXPIRING_HASHES, EXPIRING_SETS, HASH, HASH_LISTPACK, STREAMS, ZSET_LISTPACK
 from raftkv.redis.registry import BUILT_IN, COMMANDS
+from raftkv.redis.types.dict_collection import DictCollection
+from raftkv.redis.types.expiring import DATE_MS_MAX
 from raftkv.redis.types.hash import expiry_commands as hash_expiry
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX
-from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.stream.value import Stream
-from tests.redis_machine.differences import NEWER_FIELDS, OLDER_ERRORS, VALKEY_ERRORS, VALKEY_FIELD_ERRORS
+from tests.redis_machine.differences import (
+    NEWER_FIELDS,
+    OLDER_ERRORS,
+    REDIS_8_ERRORS,
+    VALKEY_ERRORS,
+    VALKEY_FIELD_ERRORS,
+)
 from tests.redis_machine.servers import PAST, Server
 from tests.redis_machine.words import Argv
 
 OPTIONS: Final = {"set-max-listpack-entries": "0"}
 """With these settings, a newer server stores values as Redis 7.0 does."""
 
-_OTHER_WORDS: Final = {"redis7": OLDER_ERRORS, "redis8": (), "valkey": VALKEY_ERRORS}
+_OTHER_WORDS: Final = {"redis7": OLDER_ERRORS, "redis8": REDIS_8_ERRORS, "valkey": VALKEY_ERRORS}
 _SLACK_MS: Final = 30_000
 _HASHES_IN_VALKEY: Final = ((b"listpackex", b"listpack"), (b"listpackex", b"hashtable"))
 _EXPIRING_FIELDS: Final = frozenset(spec.name.encode() for spec in hash_expiry.command.specs)
@@ -46,9 +50,8 @@ def as_in_redis_7(server: Server, argv: Argv, ours: Any, theirs: Any) -> Any:
         return _from_redis_7(line, ours, theirs)
     if line[0] == b"dump" and _same_expiring_hash(ours, theirs, server.kind):
         return ours
-    if line[0] == b"xinfo":
-        theirs = _fields(theirs, _lacking(ours))
-        theirs = _counters(ours, theirs) if server.kind == "valkey" else theirs
+    if line[0] == b"xinfo" and server.kind == "valkey":
+        theirs = _counters(with_fields_of(theirs, ours), theirs)
     theirs = _dump(line, _entries_read(line, ours, theirs) if server.kind == "valkey" else theirs)
     theirs = _digits(line, ours, _limits(line, ours, _object(line, ours, theirs, server.kind)))
     return _other_checks(line, ours, error_texts(ours, theirs, server.kind), server.kind)
@@ -64,7 +67,7 @@ def _from_redis_7(line: Argv, ours: Any, theirs: Any) -> Any:
         case [b"scan", cursor, *_] | [b"hscan" | b"sscan" | b"zscan", _, cursor, *_] if cursor[:1] in b"- \0":
             is_known = "ERR invalid cursor" in (said, here)
         case [b"xinfo", *_]:
-            return _counters(ours, theirs)
+            return _counters(with_fields_of(theirs, ours), theirs)
         case _:
             is_known = False
     return ours if is_known else _digits(line, ours, _entries_read(line, ours, error_texts(ours, theirs, "redis7")))
@@ -89,11 +92,11 @@ def _same_expiring_hash(ours: Any, theirs: Any, kind: str) -> bool:
     if not (isinstance(ours, bytes) and isinstance(theirs, bytes)):
         return False
     is_known = (ours[0], theirs[0], kind) == (HASH_LISTPACK, HASH, "valkey")
-    if not is_known and {ours[0], theirs[0]}.isdisjoint(EXPIRING_HASHES):
+    if not is_known and {ours[0], theirs[0]}.isdisjoint((*EXPIRING_HASHES, *EXPIRING_SETS)):
         return False
     here, there = (value_of(BUILT_IN, each, Thresholds()) for each in (ours, theirs))
-    assert isinstance(here, Hash)
-    assert isinstance(there, Hash)
+    assert isinstance(here, DictCollection)
+    assert isinstance(there, DictCollection)
     if here.members != there.members or here.deadlines.keys() != there.deadlines.keys():
         return False
     return all(abs(date_ms - there.deadlines[field]) <= _SLACK_MS for field, date_ms in here.deadlines.items())
@@ -110,6 +113,7 @@ def _dump(line: Argv, theirs: Any) -> Any:
 def _object(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
     if line[:2] == [b"object", b"encoding"]:
         is_known = (ours, theirs) in ((b"quicklist", b"listpack"), (b"embstr", b"raw"), (b"raw", b"embstr"))
+        is_known |= (ours, theirs) == (b"skiplist", b"btree")
         if kind == "valkey":
             is_known |= (ours, theirs) in _HASHES_IN_VALKEY
         return ours if is_known else theirs
@@ -150,9 +154,14 @@ def _counters(ours: Any, theirs: Any, name: Any = None) -> Any:
     return ours if name in (b"entries-read", b"lag") else theirs
 
 
-def _lacking(ours: Any) -> frozenset[bytes]:
-    """Return the newer fields that our reply to XINFO does not have."""
-    return frozenset(name for name in NEWER_FIELDS if not isinstance(ours, list | dict) or name not in ours)
+def with_fields_of(theirs: Any, ours: Any) -> Any:
+    """Return our reply to XINFO without the newer fields that the server's reply has nowhere."""
+    return _fields(ours, frozenset(name for name in NEWER_FIELDS if repr(name) not in repr(theirs)))
+
+
+def without_newer_fields(reply: Any) -> Any:
+    """Remove from a reply of XINFO what Redis 7.0 does not have."""
+    return _fields(reply, NEWER_FIELDS)
 
 
 def without_activity(reply: Any) -> Any:
@@ -214,6 +223,12 @@ def _other_checks(line: Argv, ours: Any, theirs: Any, kind: str) -> Any:
         case [name, *_] if kind == "valkey" and name in _EXPIRING_FIELDS:
             is_known = _is_same_mistake(line, here, said) or _checks_time_in_other_order(line, here, said, theirs)
             is_known |= here.startswith("ERR Mandatory argument FIELDS") and isinstance(theirs, list)
+        case [b"increx", *_] if kind == "valkey":
+            is_known = said == "ERR syntax error" and re.match("ERR .*(is not a|cannot be Infinity)", here) is not None
+        case [b"xdelex", _, b"acked", *_] if kind == "valkey" and type(ours) is type(theirs) is list:
+            is_known = len(ours) == len(theirs) and all(
+                pair[0] == pair[1] or pair == (2, -1) for pair in zip(ours, theirs, strict=True)
+            )
         case [b"scan", *_] if kind == "valkey":
             is_known = re.fullmatch("ERR unknown type name '(x|nothing)'", said) is not None
         case [b"eval" | b"evalsha", *_, text] if kind == "valkey" and here and text != text.strip(b"\r\n"):
@@ -258,11 +273,15 @@ def prepared(server: Server, argv: Argv) -> Iterator[Argv]:
     yield argv
 
 
+_STREAM_METADATA_WRITES = b"xdelex xackdel xgroup xreadgroup xsetid xack xclaim xautoclaim".split()
+
+
 def is_watched_alike(server: Server, argv: Argv) -> bool:
-    """Return False if the server's WATCH may ignore the line: SET with a time in the past, and LTRIM in Valkey."""
+    """Return False if the server's WATCH may ignore the line: SET with a time in the past, and LTRIM in Valkey.
+    Also if only Valkey's WATCH may notice the line: a change of a stream's consumer groups or last ID."""
     if server.kind != "redis7" and argv[0].lower() == b"set" and PAST & set(pairwise(argv)):
         return False
-    return not (server.kind == "valkey" and argv[0].lower() == b"ltrim")
+    return not (server.kind == "valkey" and argv[0].lower() in (b"ltrim", *_STREAM_METADATA_WRITES))
 
 
 def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], theirs: list[tuple[bytes, bytes]]) -> bool:
@@ -281,5 +300,5 @@ def same_events(server: Server, argv: Argv, ours: list[tuple[bytes, bytes]], the
         return [each for each in here if each not in _NEW_VALUE] == [each for each in there if each not in _NEW_VALUE]
     if server.kind == "valkey" and name in _EXPIRING_FIELDS and b"hdel" in here:
         return [b"hdel" if each == b"hexpired" else each for each in there if each != b"hexpire"] == here
-    is_expiring = name in (b"expire", b"pexpire", b"expireat", b"pexpireat", b"getex", b"restore")
+    is_expiring = name in (b"expire", b"pexpire", b"expireat", b"pexpireat", b"getex", b"increx", b"restore")
     return server.kind == "valkey" and is_expiring and (here, there) == ([b"del"], [])

@@ -6,8 +6,6 @@ All Pythons must print the same, because members may have different ones. `.ci/t
 all tables of cases, changed cases, absurd commands, transactions, random Lua programs, and calls of all Lua functions.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from collections.abc import Iterator

@@ -6,7 +6,8 @@ from inspect import signature
 from types import SimpleNamespace
 
 import raftkv
-from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.commands import slots
+from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.redis.machine import RedisMachine
 from raftkv.sharding.placement import Placement
@@ -16,6 +17,9 @@ from raftkv.wire.resp_encode import encode
 VERSION = 15
 CROSSES_SLOTS = {"crosses_slots": True} if "crosses_slots" in signature(Placement).parameters else {}
 """Only releases have this argument."""
+
+SHARDED = "sharded" if hasattr(slots, "SHARDED") else "spread"
+"""The word in the names of this checkout."""
 
 
 def routes(placement, store, commands, databases):
@@ -32,12 +36,13 @@ def play(cached_script, cases):
     keyspace, context = machine.keyspace, Context(index=1, term=1, time_ms=1, seed=1, version=VERSION)
     machine.handle_write(context, [[b"SCRIPT", b"LOAD", cached_script]])
     for runs, prefixes, batches, scripts in cases:
-        owner = DatabaseOwner(SPREAD, 1, runs, prefixes)
+        owner = DatabaseOwner(getattr(slots, SHARDED.upper()), 1, runs, prefixes)
         owners = {0: owner, 1: DatabaseOwner(2, 1)}
         placement = Placement(owners, 3, keyspace.registry.routing_keys, **CROSSES_SLOTS)
         for commands, databases in batches:
             yield routes(placement, keyspace.scripts, commands, databases)
-        keyspace.spread, keyspace.group = {0: owner}, 1
+        keyspace.group = 1
+        setattr(keyspace, SHARDED, {0: owner})
         for argv in scripts:
             keyspace.missed_keys = []
             [reply] = machine.handle_write(context, [argv])

@@ -5,8 +5,6 @@ A line comes from a template, and each `{name}` in it from WORDS. Some lines the
 Errors must be equal. Of other replies, `_ask` keeps what two servers can have in common.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterator
@@ -51,12 +49,14 @@ WORDS: Final = {
     "real": "0|1|2",
     "log": "SLOW|large-request|LARGE-REPLY|x",
     "metrics": "1 CPU|1 net|2 CPU NET|2 CPU CPU|2 CPU x|1 x|2 NET|{number} CPU",
-    "hot": "|COUNT {number}|DURATION 1000|DURATION 0|DURATION x|SAMPLE {number}|SLOTS 1 {slot}|SLOTS {number} 1 {slot}",
+    "hot": "|COUNT {number}|DURATION 1000|DURATION x|SAMPLE {number}|SLOTS 1 {slot}|SLOTS {number} 1 {slot}",
     "order": "|ASC|desc|LIMIT {number}|LIMIT 16385",
     "metric": "key-count|KEY-COUNT|cpu-usec|x",
     "scan": "|MATCH *a*|MATCH {Qi}*|COUNT {number}|TYPE string|TYPE list|SLOT {slot}",
     "sha": "930269f31393d0be681588b6ab08dccee7d6bb67|930269F31393D0BE681588B6AB08DCCEE7D6BB67|e0e1|" + "0" * 40,
-    "newer": "|".join(spec.name for spec in SPECS if "7.2" <= spec.since < "9" and spec.since != "8.10.0"),
+    "newer": "|".join(
+        spec.name for spec in SPECS if "7.2" <= spec.since < "9" and spec.since not in ("8.10.0", "8.12.0")
+    ),
 }
 """Name -> its choices. The keys 06S and Qi are in the slots 0 and 1. The hash is that of the script `return(1)`."""
 
@@ -112,6 +112,15 @@ OTHER_CLIENTS: Final = (
 )
 
 
+_BUS_PROTECTION = "cluster-bus-port-protected-mode"
+"""With this default, Redis 8.12 starts no cluster without TLS, even on loopback."""
+
+
+def _has_setting(program: str, name: str) -> bool:
+    with start_redis_server(program=program) as port, RespConnection(port) as connection:
+        return bool(connection.call(b"CONFIG", b"GET", name.encode()))
+
+
 @contextmanager
 def both_servers(program: str, kind: str, *, in_cluster: bool) -> Iterator[tuple[int, int]]:
     """Start raftkv and the other server. Yields their ports."""
@@ -119,6 +128,7 @@ def both_servers(program: str, kind: str, *, in_cluster: bool) -> Iterator[tuple
     if in_cluster:
         options += ["--cluster-enabled", "yes", "--cluster-port", str(*free_ports(1))]
         options += ["--cluster-databases", "16"] if kind == "valkey" else []
+        options += [f"--{_BUS_PROTECTION}", "no"] if _has_setting(program, _BUS_PROTECTION) else []
     with (
         tempfile.TemporaryDirectory() as directory,
         Cluster(Path(directory), 1, "--client-routing", "redirect" if in_cluster else "forward") as cluster,

@@ -5,8 +5,6 @@ raftkv documents and the server does not, the server does not get this line. `ON
 cannot tell.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise
 from typing import Any, Final, NamedTuple, Self
@@ -23,11 +21,15 @@ KINDS: Final = ("redis7", "redis8", "valkey")
 ONLY: Final[dict[str, str]] = {
     **{f"BITOP {word}": "redis8" for word in ("DIFF", "DIFF1", "ANDOR", "ONE")},
     "MSETEX": "redis8",
+    "RESTORE 9223372036854775807": "redis8",
     "XREAD +": "redis8 valkey",
     "XREADGROUP +": "redis8 valkey",
 }
 """A command, or a command and one of its words -> the kinds of servers that get such lines. For example
 `"XREAD +": "redis8 valkey"`."""
+
+WITH_LAST_OPTION: Final = {b"zrank": b"withscore", b"zrevrank": b"withscore", b"move": b"replace", b"sismember": b"xx"}
+"""Command -> its only option, which has changed its arity."""
 
 PAST: Final = frozenset({(b"EX", b"0"), (b"PX", b"0"), (b"EXAT", b"1"), (b"PXAT", b"1")})
 """Options with a time that is over."""
@@ -77,7 +79,7 @@ class Server(NamedTuple):
         name, *rest = (word.lower() for word in argv)
         if self.kind == "redis7" and name == b"lrem" and rest[1:2] == [b"-9223372036854775808"]:
             return False  # it would remove elements
-        if self.kind == "redis7" and name in (b"zrank", b"zrevrank") and len(rest) > 2:
+        if (name, WITH_LAST_OPTION.get(name)) in self.missing and len(rest) > 2:
             return False  # any further word is taken for an option
         for part in [(name,), *((name, word) for word in rest)]:
             if part in self.missing or self.kind not in _ONLY.get(part, KINDS):
@@ -115,7 +117,7 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return 2**31 <= abs(int(number)) <= 2**63
         case [b"zadd" | b"geoadd", _, *rest] if b"xx" in rest and _looks_large(kind, argv):
             return True
-        case [b"set", _, _, *options] if kind == "valkey" and options.count(b"ifeq") > 1:
+        case [b"set", _, _, *options] if kind == "valkey" and max(map(options.count, (b"ifeq", b"ifne"))) > 1:
             return True
         case [b"set", _, _, *options] if {b"nx", b"xx"} & set(options):
             return options[0] not in (b"nx", b"xx") and any(word.startswith(b"if") for word in options)
@@ -123,10 +125,14 @@ def _is_avoided(kind: str, argv: list[bytes]) -> bool:
             return True
         case [b"restore", _, _, _, *_]:
             return kind == "valkey" and argv[3] in _DAMAGED
+        case [b"delex", *rest] if kind == "valkey":
+            return len(rest) != 3
         case [b"hsetex", *_] if kind == "valkey":
             return not PAST.isdisjoint(pairwise(argv))
         case words if kind == "valkey" and spec is not None and spec.group in ("sorted-set", "geo"):
             has_odd_score = any(word.lstrip(b"(-").startswith((b"0x", b" ")) for word in words)
+            has_odd_score |= any(word.endswith(b"byscore") for word in words) and not {b"", b"("}.isdisjoint(words[2:])
+            has_odd_score |= words[0] == b"zcount" and not {b"", b"("}.isdisjoint(words[2:])
             return has_odd_score or any(word == b"limit" and text[:1] == b"-" for word, text in pairwise(words))
     return False
 

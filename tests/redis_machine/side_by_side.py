@@ -9,8 +9,6 @@ The raftkv side is a cluster of three members (tests/support/cluster.py), which 
 replies have been encoded and decoded, and those through a follower have also travelled between members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple, Self
 
@@ -180,6 +178,8 @@ class Sides:
             for key in call(b"KEYS", b"*"):
                 for args in LOOKS:
                     call(*args, key)
+            if self._server.has([b"BLESS"]):
+                call(b"BLESS", b"SCAN", b"0", b"NO-EVICT")
         members = self._cluster.replicas.values()
         assert len({member.applied for member in members}) == 1
         restored = RedisMachine()

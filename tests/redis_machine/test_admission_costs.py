@@ -11,7 +11,7 @@ from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import exec_command
 from raftkv.redis.admission.bound import Forecast, bound_of_edits, bound_of_extensions
 from raftkv.redis.admission.calls import calls_in
-from raftkv.redis.admission.view import KeyspaceView
+from raftkv.redis.admission.keyspace_copy import KeyspaceCopy
 from raftkv.redis.engine import tables
 from raftkv.redis.machine import work_of
 from raftkv.testing import Harness
@@ -36,7 +36,7 @@ def run(client, database, argv):
 def check_dry_run(client, calls):
     """Run all calls, not only the relevant ones, and let no exception pass."""
     state = client.machine.state_hash()
-    with pytest.MonkeyPatch.context() as patch, closing(KeyspaceView(client.machine.keyspace)) as view:
+    with pytest.MonkeyPatch.context() as patch, closing(KeyspaceCopy(client.machine.keyspace)) as view:
         patch.setattr(Context, "contain", lambda _, argv, error: pytest.fail(f"{argv}: {error!r}"))
         for call in calls:
             if call.writes or (call.keys and call.spec.cost_use == "upper limit"):  # version 14 runs such reads

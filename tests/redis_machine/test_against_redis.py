@@ -1,7 +1,5 @@
 """Runs every table of cases on a real redis-server too. This shows that the tables themselves are right."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 The base is a hundredth of the real one here. `tests/integration/test_long_scripts.py` has the real one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -7,10 +7,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftkv.machine.internal_commands import exec_command
-from raftkv.redis.admission import view
+from raftkv.redis.admission import keyspace_copy
 from raftkv.redis.engine.packed import unpacked
 from raftkv.redis.engine.values import Packed
-from raftkv.redis.machine import RedisMachine, run_in_view
+from raftkv.redis.machine import RedisMachine, run_in_copy
 from raftkv.redis.pinning import next_pin
 from raftkv.redis.scripting import allowance
 from tests.redis_machine.backlogs import use_small_base
@@ -77,13 +77,13 @@ def test_members_count_the_same(lines, expiring, counts_stored):
 
 
 def dry_run_and_commit(machine, commands):
-    """Return the work of a transaction and the replies that it has stored: on a view, and then in a later entry."""
+    """Return the work of a transaction and the replies that it has stored: on a copy, and then in a later entry."""
     keyspace, listing = machine.keyspace, [b"EVAL", b"return redis.call('LRANGE', 'replies', 0, -1)", b"0"]
     machine.handle_write(context(10_000, START_MS), [])
     argv = exec_command([*commands, listing], {}, [], next_pin(keyspace, seed=1))
     before = machine.state_hash()
-    with closing(view.CommitView(keyspace, None)) as dry:
-        stored = run_in_view(dry, argv, 0)[-1]
+    with closing(keyspace_copy.CommitCopy(keyspace, None)) as dry:
+        stored = run_in_copy(dry, argv, 0)[-1]
         foreseen = dry.entry_budget.units, stored
         assert not dry.entry.exceptions
     assert machine.state_hash() == before
@@ -93,11 +93,11 @@ def dry_run_and_commit(machine, commands):
 
 
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-@given(lines=sequences, copied_max=st.sampled_from([1, view.COPIED_MEMBERS_MAX]))
+@given(lines=sequences, copied_max=st.sampled_from([1, keyspace_copy.COPIED_MEMBERS_MAX]))
 def test_a_dry_run_changes_nothing_and_foresees_its_commit(lines, copied_max):
     earlier, later = lines[: len(lines) // 2], [argv for _, argv in lines[len(lines) // 2 :]]
     commands = [each for argv in later for each in ([b"EVAL", STORING, b"0", *argv], argv)]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(view, "COPIED_MEMBERS_MAX", copied_max)
+        patch.setattr(keyspace_copy, "COPIED_MEMBERS_MAX", copied_max)
         first, *others = [run for machine in members_after(earlier) for run in dry_run_and_commit(machine, commands)]
     assert all(each == first for each in others)

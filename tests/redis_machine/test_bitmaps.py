@@ -1,7 +1,5 @@
 """Bitmaps: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest
@@ -9,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.commands.replies import OK, Error
+from raftkv.redis.handlers import costs
 from raftkv.redis.types.string import bitmaps
 from tests.redis_machine.casework import NOT_INTEGER, SYNTAX, Case, MachineClient, cases, error, run_on_machine
 
@@ -153,3 +152,11 @@ def test_bitop_stops_looking_at_strings_that_have_ended(operation: bytes, monkey
             operation, [*map(strings.get, names), b""]
         )
     assert max(counts) == 4
+
+
+def test_too_many_offsets_are_refused(monkeypatch) -> None:
+    monkeypatch.setattr(costs, "OFFSETS_MAX", 2000)
+    client = MachineClient()
+    client.call(b"SETBIT", b"k", b"4294967295", b"1")
+    assert "Use a lower LIMIT" in client.call(*b"BITRANGEINTARRAY k 0 -1 ZEROS".split()).text
+    assert list(client.call(*b"BITRANGEINTARRAY k 1 -1 BIT ZEROS LIMIT 2000".split())) == [*range(1, 2001)]

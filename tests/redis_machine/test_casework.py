@@ -1,7 +1,5 @@
 """The client that runs the tables of cases."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.redis.math import hll

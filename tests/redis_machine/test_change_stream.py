@@ -4,8 +4,6 @@
 `python -m tests.redis_machine.test_change_stream COUNT SEED` compares more sequences with notifications.
 """
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """A chunked list behaves as a plain Python list."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Scripts that find and delete keys. The base of the allowance is a hundredth of the real one here."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import Error

@@ -8,6 +8,7 @@ from raftkv.commands.replies import Error
 from raftkv.redis.engine.versions import NEWEST
 from raftkv.redis.extensions.defaults import default_extensions
 from raftkv.redis.machine import with_extensions
+from raftkv.redis.registry import SPECS
 from tests.redis_machine.casework import context
 
 pytestmark = pytest.mark.long
@@ -22,6 +23,7 @@ SINTER few set | SINTERSTORE d set few | SINTERCARD 2 few set | SINTERCARD 1 set
 SDIFF few set | SDIFFSTORE d few set | SDIFFCARD 2 few set | SRANDMEMBER set 2 | SSCAN set 0 COUNT 2
 ZINTER 2 few zset | ZINTERSTORE d 2 zset few | ZINTERCARD 2 few zset | ZINTERCARD 2 zset set LIMIT 1
 ZDIFF 2 few zset | ZDIFFSTORE d 2 few zset | ZRANGESTORE d zset 0 9 | ZRANDMEMBER zset 2 | ZSCAN zset 0 COUNT 2
+ZMOVE zset e MIN COUNT 2 | ZMOVE zset e BYSCORE 1 5 | BZMOVE zset e MAX 0 | BITRANGEINTARRAY string 0 -1 ZEROS LIMIT 9
 GEOSEARCH geo {NEAR} | GEOSEARCHSTORE d geo {NEAR} | GEOSEARCH geo FROMLONLAT 0 0 BYRADIUS 5000 km COUNT 1 ANY
 GEORADIUS geo 0 0 1 km | GEORADIUS_RO geo 0 0 1 km | GEORADIUSBYMEMBER geo 1 1 km | GEORADIUSBYMEMBER_RO geo 1 1 km
 HRANDFIELD hash 2 | HSCAN hash 0 COUNT 2 | MEMORY USAGE hash SAMPLES 5 | SCAN 0 COUNT 2 | RANDOMKEY
@@ -39,6 +41,7 @@ JSON.SET doc $ 1 | JSON.SET doc $ 1 NX | JSON.MSET doc $ 1 | JSON.DEL doc | JSON
 
 LARGE_REQUESTS = f"""
 SUNION few set | SUNIONSTORE d few set | SUNIONCARD 1 set | SINTER set | SDIFF set few | SINTERCARD 1 set
+ZMOVE zset e BYSCORE -inf inf | BZMOVE zset e MIN 0 COUNT 9999 | BITRANGEINTARRAY string 0 9999 ZEROS
 ZUNION 1 zset | ZUNIONSTORE d 1 zset | ZINTERCARD 2 zset set | ZDIFF 2 zset few | COPY hash e | DUMP hash
 LREM list 1 x | LREM list 0 3 | LREM list -1 1 | LINSERT list AFTER x y | LPOS list 3 COUNT 2 | LPOS list 3 RANK 2
 SORT list LIMIT 0 1 | SORT set BY nosort LIMIT 0 1 | GEOSEARCH geo FROMLONLAT 0 0 BYRADIUS 5000 km COUNT 9999 ANY
@@ -58,7 +61,7 @@ DOCUMENT = json.dumps({"n": 1, "s": "", "b": True, "a": [1, 2], "rest": "x" * 10
 
 INDEPENDENT_OF_VALUES = """
 eval eval_ro evalsha evalsha_ro fcall fcall_ro function script flushall flushdb swapdb keys restore pfcount pfmerge
-json.debug json.resp
+json.debug json.resp bless
 """
 
 
@@ -132,7 +135,11 @@ def test_a_script_does_not_pay_for_the_length_of_a_list_at_its_ends(keys, line):
 
 
 def costs_of_version_14(keys):
-    tables = lines_in(SMALL_REQUESTS), lines_in(LARGE_REQUESTS), lines_in(JSON_PATHS)
+    newer = tuple(f"{spec.name.upper()} " for spec in SPECS if spec.version > 14)
+    tables = [
+        [line for line in lines_in(table) if not line.startswith(newer)]
+        for table in (SMALL_REQUESTS, LARGE_REQUESTS, JSON_PATHS)
+    ]
     return [sum(keys.cost(line, 14, in_script=each) for line in lines) for lines in tables for each in (False, True)]
 
 

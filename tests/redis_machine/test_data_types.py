@@ -3,8 +3,6 @@
 It runs for each built-in type, for JSON, and for `Visits`, which exists only in this file.
 """
 
-from __future__ import annotations
-
 from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
@@ -288,7 +286,9 @@ def sharded(cluster):
     cluster.add_group(2, [2])
     cluster.replicas[2].state.time._bound.ahead_ms += SKEW_MS
     for replica in cluster.replicas.values():
-        replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(chunk_pieces=101, chunk_bytes=50_000)))
+        replica.follow_settings(
+            replace(replica.replica_context.settings, moves=MoveLimits(chunk_pieces=101, chunk_bytes=50_000))
+        )
     return cluster
 
 

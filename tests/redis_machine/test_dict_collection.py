@@ -1,7 +1,5 @@
 """Collections of named members: iterating with a cursor, choosing random members, and freeing memory."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from random import Random

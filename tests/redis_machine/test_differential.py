@@ -3,8 +3,6 @@
 This test always uses the same few sequences. `make differential` runs many more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

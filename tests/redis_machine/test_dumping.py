@@ -1,7 +1,5 @@
 """The commands DUMP and RESTORE. rdb/test_with_redis.py compares the bytes with those of a real server."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Error, SetReply
@@ -93,12 +91,16 @@ _TABLE: dict[str, Steps] = {
     "RESTORE with a TTL that has passed": [
         (f"RESTORE a 1 {quoted(ONE)} ABSTTL", OK),
         ("EXISTS a", 0),
-        (f"RESTORE a 9223372036854775807 {quoted(ONE)}", OK),
-        ("EXISTS a", 0),
         ("SET a 5", OK),
         (f"RESTORE a 1 {quoted(ONE)} ABSTTL", BUSY),
         (f"RESTORE a 1 {quoted(ONE)} ABSTTL REPLACE", OK),
         ("EXISTS a", 0),
+    ],
+    "RESTORE with a TTL that overflows": [
+        ("@only redis8", None),
+        ("SET a 5", OK),
+        (f"RESTORE a 9223372036854775807 {quoted(ONE)} REPLACE", error("invalid expire time in 'restore' command")),
+        ("GET a", b"5"),
     ],
     "RESTORE with options": [
         (_restore("a", ONE, "IDLETIME 1000"), OK),
@@ -125,7 +127,6 @@ _TABLE: dict[str, Steps] = {
         (_restore("a", ONE[:-1]), WRONG_FOOTER),
         (_restore("a", ONE + b"x"), WRONG_FOOTER),
         (_restore("a", b"\0" + ONE[1:-2] + b"\0" + ONE[-1:]), WRONG_FOOTER),
-        (_restore("a", payload(0, b"\xc0\x01", version=99)), WRONG_FOOTER),
         (_restore("b", payload(0, b"\xc0\x01behind")), OK),
         ("GET b", b"1"),
         ('RESTORE c 0 ""', WRONG_FOOTER),
@@ -194,7 +195,7 @@ SMALL_SET = payload(20, string(listpack(b"\x81a\x02", b"\x05\x01")), version=11)
 def test_payloads_of_newer_versions_are_read(client: MachineClient) -> None:
     assert client.call(b"RESTORE", b"s", b"0", SMALL_SET) == OK
     assert client.call(b"SMEMBERS", b"s") == SetReply([b"a", b"5"])
-    for version in (11, 12, 13, 14, 80):
+    for version in (11, 12, 13, 14, 17, 80, 81, 99):
         assert client.call(b"RESTORE", b"a", b"0", payload(0, b"\xc0\x01", version=version), b"REPLACE") == OK
     twice = payload(20, string(listpack(b"\x05\x01", b"\x05\x01")), version=11)
     assert client.call(b"RESTORE", b"t", b"0", twice) == BAD

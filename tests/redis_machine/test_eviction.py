@@ -1,7 +1,5 @@
 """Which keys the machine chooses to delete when memory is full."""
 
-from __future__ import annotations
-
 import sys
 from collections import OrderedDict
 from itertools import accumulate
@@ -138,6 +136,25 @@ def test_a_chosen_key_stays_if_it_no_longer_expires() -> None:
     client.call(b"PERSIST", b"a")
     assert client.call(*deletion.argv) == 0
     assert names(client) == [b"a"]
+
+
+@pytest.mark.parametrize("table_keys", [100, 10_000])
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random", "volatile-ttl"])
+def test_all_keys_but_the_protected_ones_are_deleted(policy, table_keys, monkeypatch):
+    use_tables_above(monkeypatch, table_keys)
+    client, keys = client_with(policy), [b"%03d" % number for number in range(300)]
+    for key in keys:
+        client.call(b"SET", key, b"x", b"EX", b"100")
+    for key in keys[:280]:
+        client.call(b"BLESS", b"SET", key, b"NO-EVICT")
+    deletion = client.machine.evictor.choose(1 << 20)
+    for key in keys[280:290]:  # after the leader has chosen
+        client.call(b"BLESS", b"SET", key, b"NO-EVICT")
+    client.call(*deletion.argv)
+    for _ in range(30):
+        make_room(client, 1 << 20)
+    assert names(client) == keys[:290]
+    assert client.machine.evictor.choose(1) is None
 
 
 def test_a_chosen_key_stays_if_it_has_been_used_since() -> None:

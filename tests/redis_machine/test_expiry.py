@@ -1,7 +1,5 @@
 """Keys that expire: the EXPIRE and TTL families, PERSIST, and the removal of expired keys."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

@@ -1,8 +1,6 @@
 """Extreme numbers in lines that are otherwise correct. Random lines (tests/hostile/extremes.py) seldom get this far:
 their counts, groups and IDs do not fit together."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import Error
@@ -19,6 +17,8 @@ LINES = (
     "INCREX n BYINT 1 LBOUND 0 UBOUND 5 SATURATE EXAT 1900000000 ENX",
     "INCREX n BYFLOAT 1 LBOUND 0 UBOUND 5 SATURATE",
     "LMOVEM l m LEFT RIGHT EXACTLY 2 BULK",
+    "ZMOVE geo to BYSCORE 0 1e99 COUNT 1",
+    "ZMOVEMEMBER geo to MEMBERS 1 a",
     "SDIFFCARD 1 set LIMIT 1",
     "GEOSEARCHSTORE to geo BYPOLYGON 3 0 0 9 1 1 9 COUNT 1 STOREDIST",
     "XADD s DELREF IDMP p 1 MAXLEN ~ 1 LIMIT 5 * f v",

@@ -1,7 +1,5 @@
 """Glob patterns: known cases, and random ones compared with KEYS of a real redis-server."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

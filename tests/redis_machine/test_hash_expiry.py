@@ -1,7 +1,5 @@
 """Fields of hashes with a time to live. The cases also run on Redis 8 and Valkey 9 (`make differential`)."""
 
-from __future__ import annotations
-
 import gc
 import tracemalloc
 from random import Random
@@ -356,7 +354,7 @@ def test_the_queue_does_not_grow_with_hashes_that_are_gone() -> None:
     client.fill(b"first", 1, 5)
     commands = [words("HSETEX h EX 100 FIELDS 1 a 1"), words("SET h 1"), words("DEL h")] * 3000
     client.machine.handle_write(context(2), commands)
-    assert len(client.machine.keyspace.databases[0].hashes) <= 2
+    assert len(client.machine.keyspace.databases[0].expiring) <= 2
     assert client.machine.info()["Keyspace"] == {"db0": "keys=1,expires=0,avg_ttl=0,subexpiry=1"}
     assert client.machine.deadline_ms() == client.time_ms + 5
 

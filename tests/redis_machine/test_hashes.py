@@ -1,7 +1,5 @@
 """Hashes: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

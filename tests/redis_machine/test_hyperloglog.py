@@ -1,7 +1,5 @@
 """HyperLogLogs: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Iterable
 
@@ -104,7 +102,7 @@ def test_a_merge_gives_the_same_bytes_as_raising_each_register(
 
     one, other = raised(hll.EMPTY, mine), raised(hll.EMPTY, theirs)
     merged = hll.merged(hll.registers_of(one), hll.registers_of(other))
-    assert list(merged) == list(map(max, hll.registers_of(one), hll.registers_of(other)))
+    assert list(merged) == list(map(max, hll.registers_of(one), hll.registers_of(other), strict=False))
     expected = raised(one, [(index, value) for index, value in enumerate(merged) if value])
     assert hll.with_merged(one, merged, sparse_bytes_max) == expected
 

@@ -1,7 +1,5 @@
 """The index that keeps keys in order: its buckets stay consistent after any changes."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from zlib import crc32

@@ -1,7 +1,5 @@
 """Commands on keys of any type, and on whole databases. test_against_redis.py runs the cases on a real redis-server."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Simple

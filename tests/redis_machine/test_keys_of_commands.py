@@ -4,8 +4,6 @@
 7. redis-server 7.0 has three commands that fail here (`_overlooked` in `raftkv/acl/rights.py`).
 """
 
-from __future__ import annotations
-
 import sys
 from random import Random
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Discarded values are freed as fast as commands make them, and deleting alone frees little at a time."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import Error

@@ -1,7 +1,5 @@
 """LCS."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

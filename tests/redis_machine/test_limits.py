@@ -4,8 +4,6 @@ The tests count the lines of Python that run, and measure no time. The limits ar
 quick.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import zlib
@@ -23,7 +21,7 @@ from raftkv.commands.replies import NULL_ARRAY, OK, Error
 from raftkv.machine.internal_commands import configure_command, exec_command
 from raftkv.redis.engine import database, lazy_free, limits
 from raftkv.redis.engine.limits import COMMAND_TOO_LATE, REPEATED_TOO_OFTEN, TRANSACTION_TOO_LONG
-from raftkv.redis.handlers import sort
+from raftkv.redis.handlers import costs, sort
 from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import listpack
 from raftkv.redis.registry import SPECS
@@ -80,6 +78,7 @@ def low_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(glob, "PATTERN_BYTES_MAX", 500)
     for name in ("REPEATED_COST_MAX", "TRANSACTION_COST_MAX", "BATCH_COST_MAX"):
         monkeypatch.setattr(limits, name, STEPS_MAX)
+    monkeypatch.setattr(costs, "OFFSETS_MAX", STEPS_MAX)
 
 
 @cache

@@ -1,7 +1,5 @@
 """Lists: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Simple

@@ -1,7 +1,5 @@
 """Numbers of INCRBYFLOAT: 80-bit floating point as in the C library that a real redis-server uses."""
 
-from __future__ import annotations
-
 import random
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """The limits of scripts: ordinary ones are not ended, and nothing multiplies the limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import Error

@@ -1,7 +1,5 @@
 """The machine as a whole: it answers any command line, its state depends only on the log, and INFO shows its sizes."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

@@ -9,8 +9,6 @@ caches keys, and what is known about the use of keys. Scripts store what they ha
 reply becomes a difference in the state.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any, NamedTuple
 

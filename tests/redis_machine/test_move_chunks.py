@@ -1,7 +1,5 @@
 """Keys go from one machine to another in the chunks of a move."""
 
-from __future__ import annotations
-
 import weakref
 from functools import partial
 

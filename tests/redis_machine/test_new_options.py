@@ -3,8 +3,6 @@
 A script or an old log can bring such a line into an entry. It must give the error of that version, and change nothing.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest
@@ -54,13 +52,19 @@ OPTIONS_0_3: Final[dict[str, Error]] = {
     "XREADGROUP GROUP g c MAXCOUNT 1 STREAMS s >": SYNTAX,
     "SCRIPT SHOW 1": error("unknown subcommand 'SHOW'. Try SCRIPT HELP."),
 }
-OPTIONS_OF_VERSION: Final = {11: OPTIONS_0_3}
+OPTIONS_0_18: Final[dict[str, Error]] = {
+    "SISMEMBER none a XX": arity("sismember"),
+    "MOVE k 1 REPLACE": arity("move"),
+    **{f"{name} z 0 1 XX": SYNTAX for name in ("ZRANGE", "ZREVRANGE", "ZRANGEBYSCORE", "ZREVRANGEBYSCORE")},
+    **{f"{name} z - + xx": SYNTAX for name in ("ZRANGEBYLEX", "ZREVRANGEBYLEX")},
+}
+OPTIONS_OF_VERSION: Final = {11: OPTIONS_0_3, 20: OPTIONS_0_18}
 """Version -> a line with an option or subcommand that it added -> the reply of the version before, after `DATA`."""
 
 NEW_OPTIONS: Final = {line: reply for lines in OPTIONS_OF_VERSION.values() for line, reply in lines.items()}
 
 
-NEW_COMMANDS: Final = ["BLMOVEM l m LEFT LEFT 0"] + [
+NEW_COMMANDS: Final = ["BLMOVEM l m LEFT LEFT 0", "BZMOVE z m MIN 0"] + [
     " ".join([spec.name, *["1"] * (abs(spec.arity) - 1)])
     for spec in SPECS
     if spec.version > SECOND_RELEASE and not spec.wait_ms
@@ -85,7 +89,9 @@ def executed(argv: list[bytes], version: int) -> tuple[Any, bool]:
 
 def test_each_spec_with_new_options_has_a_line() -> None:
     specs = {each.name for spec in SPECS for each in (spec, *spec.subcommands) if each.new_options}
-    specs |= {each.name for spec in SPECS for each in spec.subcommands if each.version > SECOND_RELEASE}
+    specs |= {
+        each.name for spec in SPECS for each in spec.subcommands if each.version > max(SECOND_RELEASE, spec.version)
+    }
     assert specs <= {COMMANDS[argv[0]].meant(argv).name for argv in map(words, NEW_OPTIONS)}
 
 
@@ -130,6 +136,14 @@ def test_old_entries_find_no_keys_in_lines_with_new_options(line: str) -> None:
     script = f"return tostring(redis.acl_check_cmd({line}))".encode()
     argv = Envelope([b"EVAL", script, b"0"], permissions=b"on ~other +@all").encode()
     assert [executed(argv, version)[0] for version in (SECOND_RELEASE, NEWEST)] == [b"true", b"false"]
+
+
+@pytest.mark.parametrize("line", ["'sismember', 's', 'a', 'xx'", "'move', 'k', 1, 'replace'"])
+def test_an_option_that_changes_the_arity_is_unknown_to_scripts_of_the_version_before(line: str) -> None:
+    assert executed([b"EVAL", f"return redis.pcall({line})".encode(), b"0"], 19) == (WRONG_ARITY, True)
+    script = f"return tostring(redis.acl_check_cmd({line}))".encode()
+    argv = Envelope([b"EVAL", script, b"0"], permissions=b"on ~other +@all").encode()
+    assert [executed(argv, version)[0] for version in (11, NEWEST)] == [b"true", b"false"]
 
 
 def test_scripts_get_what_redis_7_4_has_only_in_new_entries() -> None:

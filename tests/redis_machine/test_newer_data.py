@@ -1,7 +1,5 @@
 """Commands and options on strings, bitmaps, lists, sets, sorted sets and places that are newer than Redis 7.0."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest
@@ -144,6 +142,51 @@ CASES = cases(
             ("BITOP ONE d x x x", 2),
             ("GET d", b"\x00\x00"),
             ("BITOP diff d x", error("BITOP DIFF must be called with at least two source keys.")),
+        ],
+        "XX tells a missing key from an empty reply": [
+            ("SISMEMBER s a XX", -1),
+            ("ZRANGE z 0 -1 XX", NULL_ARRAY),
+            ("ZREVRANGE z 0 -1 xx WITHSCORES", NULL_ARRAY),
+            ("ZRANGEBYSCORE z 1 2 LIMIT 0 1 XX", NULL_ARRAY),
+            ("ZREVRANGEBYLEX z + - XX", NULL_ARRAY),
+            ("SADD s a", 1),
+            ("ZADD z 5 a", 1),
+            ("SISMEMBER s a xx", 1),
+            ("SISMEMBER s b XX", 0),
+            ("SISMEMBER s a XX XX", SYNTAX),
+            ("ZRANGE z 0 -1 XX", [b"a"]),
+            ("ZREVRANGEBYSCORE z 2 1 XX", []),
+            ("ZRANGEBYLEX z [b + XX", []),
+            ("ZRANGESTORE d z 0 -1 XX", SYNTAX),
+        ],
+        "MOVE REPLACE": [
+            ("RPUSH a old", 1),
+            ("EXPIRE a 100", 1),
+            ("MOVE a 1 REPLACE", 1),
+            ("MOVE a 1 REPLACE", 0),
+            ("SET a new", OK),
+            ("MOVE a 1 NX", SYNTAX),
+            ("MOVE a 1 replace", 1),
+            ("EXISTS a", 0),
+            ("@select 1", None),
+            ("GET a", b"new"),
+            ("TTL a", -1),
+        ],
+        "BITRANGEINTARRAY": [
+            ("BITRANGEINTARRAY k 0 -1 ZEROS", []),
+            ("SET k \\xa1\\x00\\xfe", OK),
+            ("BITRANGEINTARRAY k 0 1", [0, 2, 7]),
+            ("BITRANGEINTARRAY k 1 -7 BIT", [2, 7, 16, 17]),
+            ("BITRANGEINTARRAY k -1 99 ZEROS", [23]),
+            ("BITRANGEINTARRAY k 6 9 zeros bit", [6, 8, 9]),
+            ("BITRANGEINTARRAY k 0 -1 LIMIT 2", [0, 2, 7]),
+            ("BITRANGEINTARRAY k 0 -1 LIMIT 2 BIT", [0, 2]),
+            ("BITRANGEINTARRAY k 0 -1 LIMIT 0", []),
+            ("BITRANGEINTARRAY k -8 -9", []),
+            ("BITRANGEINTARRAY k 0 -1 LIMIT -1", error("LIMIT can't be negative")),
+            ("BITRANGEINTARRAY k 0 -1 LIMIT", SYNTAX),
+            ("SETBIT k 3000000 1", 0),
+            ("BITRANGEINTARRAY k 22 -1 BIT", [22, 3000000]),
         ],
         "ZRANK WITHSCORE": [
             ("ZADD z 1 a 2.5 b", 2),

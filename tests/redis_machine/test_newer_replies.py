@@ -1,7 +1,5 @@
 """Old commands answer as in Redis 8.8, where that differs from Redis 7.0. Older entries keep their meaning."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

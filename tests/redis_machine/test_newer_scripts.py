@@ -1,8 +1,6 @@
 """Scripts see the server that INFO names, and older entries keep what they saw. The cases also run on Redis 8 or
 Valkey 9."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Error

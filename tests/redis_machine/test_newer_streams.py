@@ -1,7 +1,5 @@
 """The commands and options of streams that are newer than Redis 7.0. The cases also run on servers that have them."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 
@@ -68,13 +66,19 @@ CASES = cases(
             ("XDELEX s IDS 3 1 1 9", [1, -1, -1]),
             ("XDELEX s DELREF IDS 1 2", [1]),
             ("XPENDING s g", [3, b"1-0", b"4-0", [[b"ann", b"3"]]]),
-            ("XDELEX s IDS 1 1 DELREF", [-1]),
+            ("XDELEX s DELREF IDS 1 1", [-1]),
             ("XACK s g 1 3", 1),
             ("XDELEX s ACKED IDS 4 2 3 4 5", [-1, 1, 2, 2]),
             ("XRANGE s - +", entries(4, 5, 6)),
             ("XGROUP DESTROY s g", 1),
             ("XDELEX s ACKED IDS 1 5", [1]),
             ("XDELEX none IDS 2 1 x", [-1, -1]),
+        ],
+        "XDELEX with its option after the IDs": [
+            ("@only redis8", None),
+            *FILLED,
+            ("XDELEX s IDS 1 1 DELREF", [1]),
+            ("XACK s g 1", 0),
         ],
         "XACKDEL": [
             *FILLED,

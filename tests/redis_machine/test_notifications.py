@@ -3,8 +3,6 @@
 `python -m tests.redis_machine.test_notifications COUNT SEED` tries more sequences.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -120,9 +118,9 @@ def test_every_writing_command_has_its_events() -> None:
 
 @pytest.mark.parametrize(
     ("line", "events"),
-    [("LMOVE a a", [b"rpush", b"lpop"]), ("LMOVEM a b", [b"rpush", b"lpop"]), ("LMOVEM a a", [b"lpop", b"rpush"])],
+    [("LMOVE a a", [b"rpush", b"lpop"]), ("LMOVEM a b", [b"rpush", b"lpop"]), ("LMOVEM a a", [b"rpush", b"lpop"])],
 )
-def test_the_events_of_a_move_have_the_order_of_redis_8_10(line: str, events: list[bytes]) -> None:
+def test_the_events_of_a_move_have_the_order_of_redis_8_12(line: str, events: list[bytes]) -> None:
     machine, entry = RedisMachine(), context(2)
     machine.handle_write(context(1), [b"RPUSH a 1 2".split()])
     changes_of(machine).report_events("Kl", lambda channel, text: None)

@@ -1,7 +1,5 @@
 """OBJECT and MEMORY USAGE, and the thresholds of encodings."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 
@@ -175,7 +173,7 @@ print(told / grown)
 def test_memory_usage_agrees_with_the_growth_of_the_process(line: str) -> None:
     """Runs in a process of its own, where nothing else takes memory. The documentation promises an error of at most 25
     % for a million keys; this test has fewer."""
-    program = GROWN.format(keys=60_000, line=line)
+    program = GROWN.format(keys=200_000, line=line)  # about 2 MB of the growth do not depend on the keys
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert 0.8 < float(done.stdout) < 1.25
 

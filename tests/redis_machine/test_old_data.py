@@ -5,8 +5,6 @@ snapshots of the old code: one from the middle of this log, and one from its end
 time.
 """
 
-from __future__ import annotations
-
 import zlib
 
 import msgspec

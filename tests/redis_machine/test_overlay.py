@@ -1,8 +1,6 @@
 """An overlay collects changes of a dict that somebody still reads. It behaves like a dict that has all changes already,
 before, during and after the merge."""
 
-from __future__ import annotations
-
 from itertools import islice
 from random import Random
 

@@ -1,8 +1,6 @@
 """The commands of Redis 8.10 with random arguments, beside a script that does the same with older commands on a real
 redis-server. So `make test` needs no Redis 8.10. To compare with one: `make differential AGAINST=/path/to/it`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 

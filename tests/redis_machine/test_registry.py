@@ -1,7 +1,5 @@
 """The command table compared with COMMAND INFO and COMMAND DOCS of a real redis-server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,6 +9,7 @@ from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Simple
 from raftkv.redis.registry import COMMANDS, ONLY_HERE, SPECS
 from tests.redis_machine.differences import OWN_WORDS
+from tests.redis_machine.servers import WITH_LAST_OPTION
 from tests.support.redis_server import RespConnection, start_redis_server
 
 NEWER = "7.2"
@@ -58,8 +57,8 @@ def test_info_equals_redis(spec: Command, connection: RespConnection) -> None:
     [info] = connection.call(b"COMMAND", b"INFO", spec.name.encode())
     assert info is not None, "Redis does not have this command: give its spec `in_redis=False`"
     name, arity, flags, first, last, step, categories, tips, key_specs, _ = plain(info)
-    if name in ("zrank", "zrevrank"):
-        arity = -arity  # for WITHSCORE
+    if name.encode() in WITH_LAST_OPTION:
+        arity = -arity
     assert (spec.name, spec.arity, list(spec.flags)) == (name, arity, flags)
     assert spec.keys == (first, last, step)
     assert list(spec.categories) == categories

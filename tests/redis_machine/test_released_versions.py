@@ -15,8 +15,6 @@ The same holds for a restart, which executes the old log again: an old entry mus
 Each test fails with a sentence that says what to do.
 """
 
-from __future__ import annotations
-
 import itertools
 from typing import Any, Final
 
@@ -26,8 +24,9 @@ import pytest
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error
 from raftkv.machine import internal_commands
+from raftkv.machine.batch import Batch
 from raftkv.machine.envelope import commands_in
-from raftkv.machine.interface import Batch, Context
+from raftkv.machine.interface import Context
 from raftkv.machine.internal_commands import GROUPS
 from raftkv.redis.engine import limits
 from raftkv.redis.engine.versions import GROUPS_SINCE
@@ -89,6 +88,10 @@ COMMANDS_OF_VERSION: Final = {
     17: {},
     18: {},
     19: {},
+    20: {
+        Kind.WRITE: "bless bzmove saddex sexpire sexpireat spersist spexpire spexpireat zmove zmovemember",
+        Kind.READ: "bitrangeintarray sexpiretime spexpiretime spttl sttl",
+    },
 }
 """Version of the Redis machine -> the commands that it brought. Never change a line of a version that was released."""
 
@@ -193,13 +196,15 @@ def test_entries_have_the_form_of_old_logs() -> None:
     without_guard = b"\x9c" + with_moment[1:] + b"\xc2\x00"
     with_guard = b"\x9d" + without_guard[1:] + b"\xc0"
     without_published = b"\x9e" + with_guard[1:] + b"\xc2"
-    encoded = b"\x9f" + without_published[1:] + b"\x90"
+    without_outcome = b"\x9f" + without_published[1:] + b"\x90"
+    encoded = b"\xdc\x00\x10" + without_outcome[1:] + b"\xc0"
     assert msgspec.msgpack.encode(batch) == encoded, (
         "Old logs and older members have another form of Batch: add a new field only at the end, with a default that"
         " keeps the meaning of old entries, and give this test the new bytes beside the old ones."
     )
     for form in (
         encoded,
+        without_outcome,
         without_published,
         with_guard,
         without_guard,

@@ -4,8 +4,6 @@ equal.
 Most tests use chunks of a few bytes, so that short strings reach all limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Any

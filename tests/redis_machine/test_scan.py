@@ -1,7 +1,5 @@
 """KEYS, SCAN, RANDOMKEY."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,8 +1,6 @@
 """Scripts and functions: replies and errors as on a real redis-server. test_scripts_agree.py tests that all members
 stay equal."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 
@@ -358,12 +356,15 @@ CASES = cases(
                     " must be at least one character long",
                 }.items()
             ),
+            load(ONE, b"one"),
+            load(ONE.replace("name=one", "name=other"), error("Function run already exists")),
+        ],
+        "a library that registers a name twice": [
+            ("@only redis7 valkey", None),
             load(
                 "#!lua name=a\nlocal f, r = function() end, redis.register_function r('x', f) r('x', f)",
                 not_registered("ERR Function already exists in the library"),
             ),
-            load(ONE, b"one"),
-            load(ONE.replace("name=one", "name=other"), error("Function run already exists")),
         ],
         "FUNCTION DUMP and RESTORE": [
             ("FUNCTION FLUSH", OK),

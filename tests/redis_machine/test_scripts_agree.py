@@ -1,8 +1,6 @@
 """How members stay equal when they run scripts: scripts are part of the state, translated programs are only a cache,
 and each limit ends a script at the same point on all members."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Which lines a real server gets, which of its differences are allowed, and how its program is found."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +8,7 @@ import pytest
 from raftkv.commands.refusals import WRONG_TYPE
 from raftkv.commands.replies import OK
 from tests.redis_machine.casework import Case, error, words
-from tests.redis_machine.newer_servers import as_in_redis_7
+from tests.redis_machine.newer_servers import as_in_redis_7, with_fields_of
 from tests.redis_machine.servers import REDIS_7, Server
 from tests.support.server_programs import server_program
 
@@ -65,12 +63,6 @@ def test_a_case_can_name_its_servers() -> None:
     ("line", "ours", "known", "wrong"),
     [
         ("OBJECT ENCODING l", b"quicklist", b"listpack", b"hashtable"),
-        (
-            "XINFO CONSUMERS s g",
-            [[b"pending", 1]],
-            [[b"pending", 1, b"inactive", 5]],
-            [[b"pending", 2, b"inactive", 5]],
-        ),
         ("HEXPIRE h -1 FIELDS 1 f", NEGATIVE_TIME, error("invalid expire time in 'hexpire' command"), WRONG_TYPE),
         ("HGETEX s EX x FIELDS 1 f", WRONG_TYPE, error("value is not an integer"), error("syntax error")),
         ("HSETEX h XX EX -1 FIELDS 1 f v", NEGATIVE_TIME, 0, 1),
@@ -126,3 +118,9 @@ def test_a_name_means_a_program_with_the_right_version(tmp_path: Path, monkeypat
     assert server_program("redis8", tmp_path) == cached
     on_path = _program(tmp_path / "redis-server", "Redis server v=8.0.1")
     assert server_program("redis8", tmp_path) == on_path
+
+
+def test_a_newer_field_of_xinfo_is_compared_if_the_server_has_it() -> None:
+    ours = [[b"pel-count", 1, b"nacked-count", 1]]
+    assert with_fields_of([[b"pel-count", 1]], ours) == [[b"pel-count", 1]]
+    assert with_fields_of([[b"pel-count", 1, b"nacked-count", 0]], ours) == ours

@@ -3,8 +3,6 @@
 Most tests use slices of one to three keys, so that a few keys already make many slices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import ClassVar

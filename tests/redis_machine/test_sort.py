@@ -1,7 +1,5 @@
 """SORT: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Error

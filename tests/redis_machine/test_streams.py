@@ -2,8 +2,6 @@
 tests are about members that have reached a state in different ways, and about streams that a hostile client has made.
 """
 
-from __future__ import annotations
-
 import sys
 from random import Random
 from typing import Any
@@ -19,7 +17,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.engine.values import LISTED_MAX
 from raftkv.redis.handlers import costs
 from raftkv.redis.machine import RedisMachine
-from raftkv.redis.rdb import type_numbers
+from raftkv.redis.rdb import listpack, type_numbers
 from raftkv.redis.rdb.fields import FieldWriter
 from raftkv.redis.rdb.payload import with_footer
 from raftkv.redis.types.stream import delivery as stream_delivery
@@ -29,7 +27,7 @@ from raftkv.redis.types.stream import rdb as rdb_streams
 from raftkv.redis.types.stream.groups import Pending, PendingTable
 from raftkv.redis.types.stream.ids import parse_id
 from raftkv.redis.types.stream.node import ID_MAX
-from raftkv.redis.types.stream.rdb import _listpack_of, _put_id
+from raftkv.redis.types.stream.rdb import _elements_of, _put_id
 from tests.redis_machine.casework import START_MS, Case, MachineClient, cases, context, error, run_on_machine
 
 FIRST: Reply = [b"1-1", [b"f", b"a"]]
@@ -180,7 +178,7 @@ def payload(*, entries_added: int = 1, delivered_date: int = 0, deliveries: int 
     writer, first = FieldWriter(), 5 << 64
     writer.put_length(1)
     writer.put_string(first.to_bytes(16, "big"))
-    writer.put_string(_listpack_of(first, [b"f"], [(first + (entry_ms << 64), [b"f", b"v"])]))
+    writer.put_string(listpack.pack(_elements_of(first, [b"f"], [(first + (entry_ms << 64), [b"f", b"v"])])))
     writer.put_length(1)
     for entry_id in (first, first + (entry_ms << 64), 0):
         _put_id(writer, entry_id)

@@ -1,7 +1,5 @@
 """Commands on strings. test_against_redis.py runs the same cases on a real redis-server."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK

@@ -1,7 +1,5 @@
 """Thresholds of encodings can have any value, but take effect only up to a cap."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK

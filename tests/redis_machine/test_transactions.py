@@ -4,8 +4,6 @@ Watches are part of the state: snapshots contain them, a replay restores them, t
 log time.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Sine, cosine and arc sine without the C library, so that all members get the same bits. The results are exact to the
 last bit, and nearly always those of the C library."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from decimal import Decimal, localcontext

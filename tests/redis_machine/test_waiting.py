@@ -1,7 +1,5 @@
 """The machine serves waiting clients as a real redis-server does. See waiting.py."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -5,8 +5,6 @@ Two machines get the same writes. One of them is also read all the time: its rep
 step, or never to the end. Its state must stay equal to that of the other machine, including the order of members.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from itertools import islice

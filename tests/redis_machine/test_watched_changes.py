@@ -4,8 +4,6 @@ redis-server.
 The mode WATCH of side_by_side.py checks the same with random sequences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Sorted sets: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 
@@ -147,7 +145,10 @@ CASES = cases(
             ("ZRANGESTORE y z [b [c BYLEX LIMIT 0 1", 1),
             ("ZREMRANGEBYLEX z [b [b", 1),
             ("ZRANGE z 0 -1", [b"a", b"c"]),
-            (f"ZADD z 4 {'d' * 65} 5 e", 2),
+        ],
+        "ranges by name in a large sorted set, where the scores differ": [
+            ("@only redis7 valkey", None),
+            (f"ZADD z 1 a 3 c 4 {'d' * 65} 5 e", 4),
             ("OBJECT ENCODING z", b"skiplist"),
             ("ZRANGE z [c (d BYLEX", [b"c"]),
             ("ZRANGE z [e [f BYLEX", [b"e"]),

@@ -8,8 +8,6 @@ A step is all that one client sends at once: a command, or a whole transaction. 
 clients have got which replies.
 """
 
-from __future__ import annotations
-
 import re
 import select
 from collections.abc import Callable, Collection, Iterable
@@ -49,6 +47,7 @@ class RealSide:
         self._clients = [RespConnection(port) for _ in range(CLIENTS)]
         self._observer = RespConnection(port)
         self._observer.call(b"FLUSHALL")
+        self.is_redis_7_0 = b"redis_version:7.0." in self._observer.call(b"INFO", b"server")
         # These clients wait for ever. While no client waits for a list, redis-server does not note that a key has
         # become a list, and then serves the keys of a transaction in another order.
         self._idle = [RespConnection(port) for _ in range(3)]
@@ -232,9 +231,18 @@ class Play:
             free = [client for client in range(CLIENTS) if client not in self._waiting]
             client = self._random.choice(free)
             step = self._draw(self._random)
-            while len(free) == 1 and _may_wait(step):
+            while (len(free) == 1 and _may_wait(step)) or self._is_newer(step):
                 step = self._draw(self._random)
             self._tell(client, step)
+
+    def _is_newer(self, step: Step) -> bool:
+        """Whether a step may change two streams of a blocked reader, which gets only the first one from Redis 7.0."""
+        if not (isinstance(self._theirs, RealSide) and self._theirs.is_redis_7_0) or _may_wait(step):
+            return False
+        named = {word for command in step for word in command}.intersection(KEYS)
+        return any(
+            b"STREAMS" in command and len(named.intersection(command)) > 1 for [command] in self._waiting.values()
+        )
 
     def _tell(self, client: int, step: Step) -> None:
         self.told.append((client, step))

@@ -5,8 +5,6 @@ here, because raftkv treats them differently (`differences.py`): a transaction t
 deletes it, and an XGROUP SETID that goes back.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.redis_machine.waiting import Step

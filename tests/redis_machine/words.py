@@ -5,8 +5,6 @@ where faults are likely: wrong numbers of arguments, texts that are almost integ
 either long past or far away, because two servers never have the same clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

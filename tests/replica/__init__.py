@@ -1,3 +1,1 @@
 """Tests of `raftkv/replica`."""
-
-from __future__ import annotations

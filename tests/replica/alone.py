@@ -6,8 +6,6 @@ member.restart(other_machine)     starts again with the same log and snapshots
 member.do_job()                   executes the oldest job with snapshot files. Until then, the job waits
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Changes of the membership and of the leader, requested at any member of a cluster of three without sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

@@ -1,8 +1,6 @@
 """The leader's checks before a command enters the log. One command is refused, the others go on, and a repeated command
 still gets its first reply."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,4 +1,6 @@
-"""Edited and nondeterministic user code: at a restart, and between members."""
+"""Edited and nondeterministic user code: at a restart, and between members.
+
+A `Machine` has these checks in data format 12, and extensions in every format."""
 
 from unittest import mock
 
@@ -14,6 +16,8 @@ from raftkv.storage.digest_log import DigestLog, DigestRecord
 from raftkv.web.readiness import why_unready
 from raftkv.wire.peer import ChainQuery, ChainReply, ChainSample
 from tests.support.cluster import Cluster
+
+pytestmark = pytest.mark.usefixtures("format_12")
 
 
 def flags_for(code):

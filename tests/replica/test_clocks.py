@@ -1,7 +1,5 @@
 """How a member finds the best date from its own clock and those of the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.replica.clocks import NEAR_MS, SAMPLES, Clocks

@@ -1,7 +1,5 @@
 """RAFT.VERIFY in a cluster of three without sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any
@@ -209,7 +207,7 @@ def test_a_restart_does_not_hash_the_state_of_old_marks(three: Cluster, client: 
         machine=RedisMachine(),
         store=MemoryLogStore([Write(stored._hard_state, entries)]),
         snapshots=old.snapshots.store,
-        settings=old.group.settings,
+        settings=old.replica_context.settings,
         random=Random(1),
         now_ms=three.now_ms,
     )

@@ -1,7 +1,5 @@
 """Exceptions raised while entries are applied, and their effect on the member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 
@@ -10,8 +8,9 @@ import pytest
 
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.errors import MachineTooOld
+from raftkv.machine.batch import Batch
 from raftkv.machine.eviction import EvictionSettings
-from raftkv.machine.interface import Batch, Context
+from raftkv.machine.interface import Context
 from raftkv.raft.messages import EntryKind
 from raftkv.redis.eviction import KeyEvictor
 from raftkv.redis.machine import RedisMachine

@@ -1,7 +1,5 @@
 """Entries that are much more work than expected, and long requests beside short ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind

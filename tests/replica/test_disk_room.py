@@ -1,7 +1,5 @@
 """Members with full disks: who still gets entries, and which commands go on."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK, Error

@@ -1,7 +1,5 @@
 """A member takes a snapshot whenever that is cheap, and those who need an older one do not suffer from it."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import closing
 
@@ -95,8 +93,8 @@ def test_a_threshold_that_is_set_counts_as_it_is(threshold):
         ("snapshots", "room_bytes", BYTES_MIN),
         ("snapshots", "keeps_log", True),
         ("snapshots", "end_other_walk", lambda: None),
-        ("group", "is_stopping", True),
-        ("group", "doubts_state", True),
+        ("replica_context", "is_stopping", True),
+        ("replica_context", "doubts_state", True),
     ],
 )
 def test_an_obstacle_postpones_it(monkeypatch, part, name, value):

@@ -7,6 +7,9 @@ import pytest
 import raftkv
 from raftkv.replica.events import ConsistencyVerdict, StateDifference
 
+pytestmark = pytest.mark.usefixtures("format_12")
+"""Later formats keep the leader's reply."""
+
 
 @dataclass
 class Row:

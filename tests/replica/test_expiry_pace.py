@@ -1,13 +1,11 @@
 """Expired keys are removed as fast as clients create them."""
 
-from __future__ import annotations
-
 from raftkv.redis.engine.database import SWEEP_KEYS_MAX
-from raftkv.replica.proposer import Proposer
+from raftkv.replica.expiry_entries import ExpiryEntries
 
 
 def test_large_entries_do_not_outrun_the_removal(cluster, client, monkeypatch) -> None:
-    monkeypatch.setattr(Proposer, "_tell_deadline", lambda _: None)  # as at a leader that always has writes waiting
+    monkeypatch.setattr(ExpiryEntries, "advance_time_if_due", lambda _: None)  # as if writes were always waiting
     database, keys = cluster.replicas[1].machine.keyspace.databases[0], 3 * SWEEP_KEYS_MAX
     for batch in range(4):
         writes = (f"SET {batch}:{number} v PX 1" for number in range(keys))

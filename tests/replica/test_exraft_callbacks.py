@@ -1,7 +1,5 @@
 """The callbacks of state machines behave as those of ExRaft, and without its defects E10 to E14."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from types import SimpleNamespace

@@ -110,7 +110,7 @@ def test_a_shard_that_is_added_during_a_hold_can_be_rolled_back(make_cluster):
     deploy(cluster, 1, 2, 3, machine=NEW)
     cluster.client_port = cluster.open(1)
     cluster.add_group(2, [4])
-    assert cluster.replicas[4].machine_view.active_versions() == cluster.replicas[1].machine_view.active_versions()
+    assert cluster.replicas[4].machine_info.active_versions() == cluster.replicas[1].machine_info.active_versions()
     deploy(cluster, 4, machine=OLD)
 
 

@@ -1,7 +1,5 @@
 """A follower answers linearizable reads itself, and never with an old value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

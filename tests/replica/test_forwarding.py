@@ -1,7 +1,5 @@
 """Writes that a follower has forwarded. tests/simulation has the failovers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -47,8 +47,8 @@ class CountingPart(Part):
 @pytest.mark.parametrize(("is_awake", "interval_ms"), [(False, BUSY_INTERVAL_MS), (True, 10)])
 def test_only_a_part_with_work_needs_each_tick(is_awake, interval_ms):
     lone = Alone(RedisMachine())
-    part = CountingPart(lone.replica.group)
-    lone.replica.group.parts += (part,)
+    part = CountingPart(lone.replica.replica_context)
+    lone.replica.replica_context.parts += (part,)
     if is_awake:
         part.wake()
     for _ in range(40):
@@ -59,8 +59,8 @@ def test_only_a_part_with_work_needs_each_tick(is_awake, interval_ms):
 
 def test_a_part_with_work_causes_no_ticks_of_sleeping_parts():
     lone = Alone(RedisMachine())
-    awake, asleep = CountingPart(lone.replica.group), CountingPart(lone.replica.group)
-    lone.replica.group.parts += (awake, asleep)
+    awake, asleep = CountingPart(lone.replica.replica_context), CountingPart(lone.replica.replica_context)
+    lone.replica.replica_context.parts += (awake, asleep)
     awake.wake()
     for _ in range(40):
         tick(lone, 10)

@@ -1,7 +1,5 @@
 """What members do when clocks stay wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -77,7 +77,7 @@ def test_a_harmless_edit_can_be_made_and_undone(make_cluster, first, second):
 
 
 def test_the_history_begins_when_the_upgrade_is_finalized(make_cluster):
-    with previous_format():
+    with previous_format("0.16.0"):
         cluster = make_cluster(machine=f"{__name__}:Bank")
     assert [each.history for each in cluster.replicas[1].system_machine.record.all_schemas] == [None]
     restart(cluster, "Bank", 1)

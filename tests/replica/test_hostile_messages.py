@@ -1,8 +1,6 @@
 """A faulty or hostile member sends messages of any type with any values that can be decoded. At most it loses its link
 (ProtocolError): the receiver raises nothing else, goes on working, and its term rises only slowly."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec
@@ -11,7 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftkv.errors import ProtocolError
-from raftkv.machine.interface import Batch, StateMachine
+from raftkv.machine.batch import Batch
+from raftkv.machine.interface import StateMachine
 from raftkv.raft import messages as raft
 from raftkv.raft.election import TERM_RISE_MAX
 from raftkv.raft.membership import Membership

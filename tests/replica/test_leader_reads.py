@@ -1,8 +1,6 @@
 """The leader looks up the answers to reads while their read round is still in flight. Each request must get its own
 answers."""
 
-from __future__ import annotations
-
 from raftkv.commands.command import Kind
 from raftkv.machine.interface import IN_DATABASE_0
 from raftkv.redis.machine import RedisMachine

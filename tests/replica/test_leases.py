@@ -1,7 +1,5 @@
 """Reads by lease in a whole cluster, as clients and operators see them. `raft/reads.py` has the rules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """When a snapshot is due, which entries stay for a member that is away, and how that member catches up."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The running time and the date, which come with each log entry, and a machine whose deadline does not move."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind

@@ -65,8 +65,8 @@ def test_the_machine_learns_the_time_of_the_entry_before_its_first_read():
     assert execute_by_kind(machine, Meter(), Context(index=1, term=1, time_ms=1, seed=1), [[b"COUNT", b"a"]]) == [0]
 
 
-def test_an_entry_of_the_previous_format_replays_as_it_did(start):
-    with previous_format():
+def test_an_entry_of_0_16_0_replays_as_it_did(start):
+    with previous_format("0.16.0"):
         cluster = start("Visits", voters=1)
     assert cluster.connect().pipeline("VISIT a", "COUNT a") == [OK, OK]
     cluster.restart(1)
@@ -129,8 +129,8 @@ def test_edited_code_may_hash_the_restored_state_differently(start, monkeypatch)
     assert counts_of(cluster) == [{b"a": 1}]
 
 
-def test_a_snapshot_of_the_previous_format_has_no_fingerprint(start):
-    with previous_format():
+def test_a_snapshot_of_0_16_0_has_no_fingerprint(start):
+    with previous_format("0.16.0"):
         cluster = after_a_snapshot(start("RestoreReturns", voters=1))
     cluster.restart(1)
     assert counts_of(cluster) == [{}]
@@ -160,12 +160,6 @@ def test_routine_checks_are_rare_without_writes_and_after_a_slow_hash(start):
     cluster.replicas[1].consistency.check.took_ms = 1000
     cluster.connect().ask("VISIT a")
     assert verdicts_within(cluster, ROUTINE_INTERVAL_MS + 1000) == []
-
-
-@pytest.mark.slow
-def test_there_is_no_routine_check_while_the_upgrade_is_held(start):
-    with previous_format():
-        assert verdicts_within(start("Visits"), ROUTINE_INTERVAL_MS + 1000) == []
 
 
 def test_the_hashes_of_edited_code_are_not_compared(start, monkeypatch):

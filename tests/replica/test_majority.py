@@ -1,7 +1,5 @@
 """Each member compares its own hash with those of all members, and finds out whether it is the one that differs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

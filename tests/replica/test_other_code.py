@@ -1,4 +1,6 @@
-"""A rolling restart with edited code and no new version: each acknowledged reply agrees with the data that stays."""
+"""A rolling restart with edited code and no new version: each acknowledged reply agrees with the data that stays.
+
+These machines run in data format 12."""
 
 import importlib
 import sys
@@ -6,7 +8,8 @@ import sys
 import pytest
 
 from raftkv.machine.source_files import imported_sources
-from tests.support.previous_format import previous_format
+
+pytestmark = pytest.mark.usefixtures("format_12")
 
 TILL = """
 import raftkv
@@ -95,7 +98,7 @@ def test_the_first_member_with_the_new_code_lets_the_leader_answer(start):
     cluster = start()
     restart(cluster, 2, machine_options="currency=USD")
     cluster.advance(1000)
-    assert [replica.group.doubts_state for replica in cluster.replicas.values()] == [False, True, False]
+    assert [replica.replica_context.doubts_state for replica in cluster.replicas.values()] == [False, True, False]
     assert (leader_of(cluster), cluster.connect(at=2).ask("PAY ann")) == (1, b"1 EUR")
 
 
@@ -118,13 +121,6 @@ def test_the_successor_has_the_acknowledged_data(start):
     cluster.advance(1000)
     assert cluster.replicas[leader_of(cluster)].machine.paid["ann"] == "1 EUR"
     assert leader_of(cluster) == 3
-
-
-def test_while_an_upgrade_is_held_only_the_hash_of_the_previous_release_counts(start, package):
-    with previous_format():
-        cluster = start()
-        restart(cluster, 2, 3, machine=f"{package(till=TILL, prices='FEE = 2')}.till:Till")
-    assert leader_of(cluster) == 1
 
 
 def test_the_hash_covers_own_imports_without_executing_them(package):

@@ -1,7 +1,5 @@
 """Which messages are sent over which link, and when."""
 
-from __future__ import annotations
-
 from raftkv.replica.outbound import Outbound
 from raftkv.wire.peer import ForwardUnknown
 

@@ -1,7 +1,5 @@
 """Batches wait for clients in a closed loop, but not for clients that arrive at random, nor between distant members."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 

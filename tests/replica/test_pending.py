@@ -1,8 +1,6 @@
 """When the leader takes a batch of requests: it waits until as many clients have sent something as it has answered
 last."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

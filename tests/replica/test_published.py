@@ -1,7 +1,5 @@
 """Messages that the state machine publishes while it applies entries. Every member gets them as events."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.machine.interface import Context

@@ -84,7 +84,7 @@ def test_code_that_executes_entries_imports_no_settings_but_constants():
         if isinstance(node, ast.ImportFrom) and node.module.endswith((".settings", ".config"))
         for alias in node.names
     }
-    assert imported == {"DEFAULTS", "FIRST_GROUP", "GROUPS_MAX", "OWN_CLIENT_NAME"}
+    assert imported == {"DEFAULTS", "GROUPS_MAX"}
 
 
 @pytest.mark.long

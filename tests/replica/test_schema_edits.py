@@ -30,7 +30,7 @@ def serving(source, *writes, **options):
 def deploy(cluster, source):
     save(cluster)
     restart(cluster, source, *cluster.replicas)
-    assert not any(each.machine_view.pending_versions() for each in cluster.replicas.values())
+    assert not any(each.machine_info.pending_versions() for each in cluster.replicas.values())
 
 
 def refuses(cluster, source, reason):
@@ -87,7 +87,7 @@ def test_a_clock_can_stay_or_be_removed(code, default):
         for each in (source, code("at: float"), code("at: float = 0.0")):
             restart(cluster, each)
             assert ask(cluster, "ROW.GET old at") == b"1.5"
-            assert not cluster.replicas[1].machine_view.pending_versions()
+            assert not cluster.replicas[1].machine_info.pending_versions()
             save(cluster)
 
 
@@ -96,10 +96,10 @@ def test_members_agree_on_a_default_that_varies_between_imports(code):
     with serving(code(), voters=3, cluster_upgrade="manual") as cluster:
         for member in (3, 2, 1):
             restart(cluster, code(CLOCK), member)
-        assert len({name for each in cluster.replicas.values() for name in each.machine_view.pending_versions()}) == 1
+        assert len({name for each in cluster.replicas.values() for name in each.machine_info.pending_versions()}) == 1
         assert ask(cluster, "RAFT.UPGRADE FINALIZE") == OK
         restart(cluster, code(CLOCK), 2)
-        assert not any(each.machine_view.pending_versions() for each in cluster.replicas.values())
+        assert not any(each.machine_info.pending_versions() for each in cluster.replicas.values())
         assert len({ask(cluster, "ROW.GET old at", member) for member in (1, 2, 3)}) == 1
         assert_equal_states(cluster)
 
@@ -130,7 +130,7 @@ def test_a_field_is_rolled_back_only_while_it_is_unused(code, form):
             deploy(cluster, source)
             assert ask(cluster, "ROW.GET old key") == b"old"
         ask(cluster, 'ROW.PUT used {"note":"x"}')
-        with pytest.raises(ReplayDiffers):
+        with pytest.raises(SchemaChanged if code is machine else ReplayDiffers):
             restart(cluster, without)
         restart(cluster, with_note)
         save(cluster)
@@ -153,6 +153,7 @@ def test_the_name_of_an_unused_field_can_get_another_type_in_a_machine():
         assert ask(cluster, "ROW.GET old note") == b"4"
 
 
+@pytest.mark.usefixtures("format_12")
 def test_a_field_that_is_not_recorded_yet_is_checked_in_every_row():
     with serving(machine(), cluster_upgrade="manual") as cluster:
         restart(cluster, machine(NOTE))

@@ -146,12 +146,12 @@ def test_a_new_field_is_recorded_when_a_held_upgrade_is_finalized(workload, sour
             restart(cluster, code)
             cluster.connect(at=1).pipeline(*workload.writes)
             save(cluster)
-        view = cluster.replicas[1].machine_view
+        view = cluster.replicas[1].machine_info
         [pending] = view.pending_versions()
         assert ask(cluster, "RAFT.UPGRADE FINALIZE") == OK
         assert pending in view.active_versions()
         restart(cluster, workload.source)  # the field is unused
-        assert cluster.replicas[1].machine_view.pending_versions()
+        assert cluster.replicas[1].machine_info.pending_versions()
 
 
 @pytest.mark.parametrize("name", ["effect", "nested field"])
@@ -195,10 +195,11 @@ def test_a_migration_runs_once_when_the_last_member_has_its_version():
     with running(TWO_JOBS, voters=3) as cluster:
         restart(cluster, MIGRATING_JOBS, 1, 2)
         assert ask(cluster, "SUBMIT c") == 3
+        cluster.does_jobs = True
         restart(cluster, MIGRATING_JOBS, 3)
         assert ask(cluster, "SUBMIT d") == 104
+        assert all(each.snapshots.newest for each in cluster.replicas.values())
         restart(cluster, MIGRATING_JOBS, 1)
-        save(cluster)
         restart(cluster, edited(MIGRATING_JOBS, {"@raftkv.migrate(version=2)": ""}), 2)
         assert ask(cluster, "SUBMIT e") == 105
         assert_equal_states(cluster)

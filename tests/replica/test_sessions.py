@@ -1,8 +1,6 @@
 """The rules of exactly-once sessions. A real Redis machine below the system machine counts how often a command was
 applied."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

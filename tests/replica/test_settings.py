@@ -1,7 +1,5 @@
 """The settings of a Raft group come from the settings of the member."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

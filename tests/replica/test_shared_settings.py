@@ -1,7 +1,5 @@
 """The system machine keeps the shared settings: they are in snapshots and hashes, and the same on every member."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.commands.replies import Error, Reply

@@ -40,7 +40,7 @@ def test_a_batch_of_several_clients_is_split(cluster, lines):
     with queueing(cluster):
         staying.post(*(line.encode().split() for line in lines))
         send_and_leave(leaving, *lines)
-        assert [each.clients for each in cluster.replicas[1].group.pending.writes] == [2]
+        assert [each.clients for each in cluster.replicas[1].replica_context.pending.writes] == [2]
         work(cluster, 200)
     assert [leaving.receive() for _ in lines][-1] == SHED
     assert [staying.receive() for _ in lines][-1] in (1, [1])
@@ -56,7 +56,7 @@ def test_a_batched_blocking_pop_of_a_client_that_has_left_takes_no_job(cluster):
             client.post([b"BLPOP", b"q", b"0"])
         cluster.run()
         leaving._socket.shutdown(socket.SHUT_WR)
-        assert [each.clients for each in cluster.replicas[1].group.pending.writes] == [3]
+        assert [each.clients for each in cluster.replicas[1].replica_context.pending.writes] == [3]
         work(cluster, 200)
     assert leaving.receive() == SHED
     cluster.connect().ask("RPUSH q second")

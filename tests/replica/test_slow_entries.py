@@ -1,8 +1,6 @@
 """Entries that take long, such as slow scripts, when a member applies many of them at once: after a restart, or because
 it was behind."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots of one member, taken while it serves clients, and their transfer between two members without a network."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 from collections.abc import Iterator
@@ -229,14 +227,14 @@ def test_old_snapshots_left_by_a_killed_process_are_removed_at_the_next_start() 
     for index in (1, 2, 3, 4):
         store.create(SnapshotMeta(index, 1, 0, b"", "redis", 1, "")).finish()
     replica = Alone(RedisMachine(), snapshots=SnapshotSettings(keep=2)).replica
-    snapshots = Snapshots(replica.group, store, replica.health, "")
+    snapshots = Snapshots(replica.replica_context, store, replica.health, "")
     [job] = snapshots.take_jobs()
     job.execute()
     assert [info.meta.index for info in store.list()] == [4, 3]
 
 
 def chunks_for_2(member: Alone) -> list:
-    member.replica.group.links.on_up(2)
+    member.replica.replica_context.links.on_up(2)
     member.replica.node.wanting_snapshot = [2]
     return member.replica.snapshots.chunks()
 
@@ -639,6 +637,34 @@ def test_old_received_snapshots_are_removed() -> None:
             "clients must drop their caches, because any key may have changed"
         )
     assert [info.meta.index for info in member.snapshots.list()] == [30]
+
+
+def prune_before_the_results_arrive(member: Alone) -> None:
+    """The job thread finishes a snapshot, and prunes beside a later one that was received in vain."""
+    snapshots = member.replica.snapshots
+    member.snapshots.create(SnapshotMeta(99, 1, 0, b"", "redis", 1, "")).finish()
+    snapshots.taker.prune()
+    for each in [(job, *job.execute()) for job in (*member.jobs, *snapshots.jobs)]:
+        snapshots.on_job_done(*each)
+
+
+def test_a_snapshot_that_has_just_arrived_is_not_pruned() -> None:
+    member, donor = Alone(SlicedMachine(), leads=False, snapshots=SnapshotSettings(keep=1)), member_with()
+    donor.write(b"SET", b"a", b"1")
+    request(donor)
+    donor.do_jobs()
+    [(info, data)] = donor.snapshots.files.items()
+    chunk = SnapshotChunk(1, info.meta.index, info.meta.term, info.size_bytes, 0, data)
+    member.replica.snapshots.receiver.on_chunk(chunk, member.now_ms)
+    prune_before_the_results_arrive(member)
+    assert member.replica.applied == info.meta.index
+
+
+def test_a_snapshot_that_has_just_been_taken_is_not_pruned() -> None:
+    member = member_with(keep=1)
+    request(member)
+    prune_before_the_results_arrive(member)
+    assert member.replica.snapshots.newest in member.snapshots.list()
 
 
 def test_the_old_state_is_freed_before_a_snapshot_is_loaded() -> None:

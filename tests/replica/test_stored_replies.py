@@ -1,7 +1,5 @@
 """Replies of exactly-once sessions are stored, and come back unchanged."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -146,7 +146,10 @@ def test_a_result_is_recorded_once_at_a_full_outbox_and_full_memory(cluster, cli
 )
 def test_the_leader_checks_a_result_before_the_log(cluster, argv, error):
     effect_ids, leader = request(cluster), leader_of(cluster)
-    leader.group.settings, applied = replace(leader.group.settings, frame_bytes_max=200_000), leader.applied
+    leader.replica_context.settings, applied = (
+        replace(leader.replica_context.settings, frame_bytes_max=200_000),
+        leader.applied,
+    )
     assert error in record(cluster, effect_ids, *argv)[0]
     assert leader.applied == applied
 
@@ -162,7 +165,10 @@ def test_a_result_needs_its_version(cluster):
 def test_large_results_get_entries_of_their_own(cluster):
     effect_ids, leader = request(cluster, 3), leader_of(cluster)
     applied = leader.applied
-    assert record(cluster, effect_ids, b"note", b"x" * (leader.group.settings.entry_bytes_max * 2 // 5)) == [None] * 3
+    assert (
+        record(cluster, effect_ids, b"note", b"x" * (leader.replica_context.settings.entry_bytes_max * 2 // 5))
+        == [None] * 3
+    )
     assert list(map(len, logged_names(cluster, applied))) == [2, 1]
 
 
@@ -198,6 +204,7 @@ def test_renaming_is_no_change(cluster, client, code):
 
 
 @pytest.mark.parametrize("code", ["EditedTimer", "WithoutTimer"])
+@pytest.mark.usefixtures("format_12")
 def test_any_other_edit_of_a_timer_is_detected(cluster, client, code):
     client.ask("remind a 0")
     assert notes(cluster) == ["a"]
@@ -205,6 +212,7 @@ def test_any_other_edit_of_a_timer_is_detected(cluster, client, code):
         deploy(cluster, code, [3])
 
 
+@pytest.mark.usefixtures("format_12")
 def test_the_outcome_of_a_result_is_in_the_digest_even_if_it_changes_nothing(cluster):
     assert record(cluster, request(cluster), b"remind_many", b"0", b"0") == [None]
     assert notes(cluster) == []

@@ -1,8 +1,6 @@
 """Commands of a newer machine version. The leader refuses them until every member has this version. A member with an
 older version that starts later stops."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

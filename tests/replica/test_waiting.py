@@ -1,8 +1,6 @@
 """Clients that wait: what a member refuses, and what a faulty state machine or a faulty member can do.
 tests/simulation/test_directed_waiting.py has the other tests."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

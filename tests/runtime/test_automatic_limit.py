@@ -1,7 +1,5 @@
 """The memory limit without maxmemory. tests/integration/test_memory_limit.py has real members."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv import config

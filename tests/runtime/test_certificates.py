@@ -1,7 +1,5 @@
 """Certificates that end, and files that cannot be used."""
 
-from __future__ import annotations
-
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A member without data does not join a cluster with another name. The members run in this process."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

@@ -1,7 +1,5 @@
 """A member that waits to be told its cluster: what it answers, what RAFT.CLUSTER INIT and JOIN do and refuse."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Log lines about others: each fault once, few in a minute, and a count of the rest."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.runtime.peers import complaints

@@ -1,7 +1,5 @@
 """The disk thread with stores that wait or fail when the test says so."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """What a member says about its disk: a warning long before the disk is full, and each change once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Executing effects: sync and async, failing and hanging, never more at a time than allowed."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Deletions when memory is full, on whole clusters. The gauges of these members show what their data would take."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest
@@ -60,7 +58,7 @@ def cache(make_cluster: Callable[..., Cluster], policy: str = "allkeys-lru", **a
     client = cluster.connect()
     assert client.ask(f"CONFIG SET maxmemory {LIMIT_BYTES} maxmemory-policy {policy}") == OK
     for replica in cluster.replicas.values():  # only the one with a server follows CONFIG SET by itself
-        replica.follow_settings(cluster.frontend.replica.group.settings)
+        replica.follow_settings(cluster.frontend.replica.replica_context.settings)
         replica.eviction.on_measured(-DATA_BYTES_MAX, DATA_BYTES_MAX)
     return cluster
 

@@ -7,87 +7,14 @@ import pytest
 
 from raftkv.commands.replies import OK, Simple
 from raftkv.datadir import given
-from raftkv.runtime.security import passwords
+from raftkv.errors import ConfigError
+from raftkv.machine.internal_commands import settings_command
+from raftkv.runtime.given_settings import PAST_PASSWORDS
+from raftkv.runtime.security import passwords, users_versions
 from raftkv.storage.files import Files
+from tests.support.given_site import CANDIDATES, Site
 
 pytestmark = pytest.mark.long
-CANDIDATES = ("a", "b", "c")
-
-
-def run_jobs(jobs):
-    for job in jobs:
-        result, error = job.execute()
-        job.then(result) if error is None else job.failed(error)
-
-
-class Site:
-    """A cluster whose members have data directories, and settings of their own. The operator's tests restart
-    `first`, `second` and `third`. With two shards, these are the members of the second one."""
-
-    def __init__(self, cluster, directory, shards):
-        self.cluster, self.directory = cluster, directory
-        if shards == 2:
-            cluster.add_group(2, [4, 5, 6])
-        self.members = list(cluster.replicas)
-        self.first, self.second, self.third = self.members[-3:]
-        for member in self.members:
-            cluster.open(member)
-        self.settle()
-
-    def start(self, member, password="", *, users=None, settles=True, **flags):
-        """Restart a member. `users`: the lines of its users file."""
-        cluster, data = self.cluster, self.data(member)
-        if users is not None:
-            (data / "users.acl").write_text("\n".join(users))
-            flags["client_users_file"] = str(data / "users.acl")
-        usual = cluster._flags
-        cluster._flags = usual | {"client-requirepass": password} | {k.replace("_", "-"): v for k, v in flags.items()}
-        if settles:
-            cluster.cut_off.discard(member)
-        cluster.restart(member)
-        cluster.open(member)._frontend.shared.use_directory(str(data), run_jobs)
-        cluster._flags = usual
-        if settles:
-            self.settle()
-
-    def start_all(self, password="", **more):
-        for member in self.members:
-            self.start(member, password, **more)
-
-    def data(self, member):
-        (self.directory / str(member)).mkdir(exist_ok=True)
-        return self.directory / str(member)
-
-    def settle(self):
-        self.cluster.advance(5000, step_ms=50)
-
-    def running(self):
-        return [member for member in self.members if member not in self.cluster.cut_off]
-
-    def ask(self, login, *lines, at=None):
-        client = self.cluster.connect(at=at or self.first)
-        if login:
-            assert client.ask(f"auth {login}") == OK
-        replies = []
-        for line in lines:
-            client.send(line.encode().split())
-            replies.append(client.wait())
-        self.settle()
-        return replies[-1]
-
-    def logins(self, member, user="default"):
-        """The passwords that a member accepts. "" if it needs none."""
-        if user == "default" and self.cluster.connect(at=member).ask("ping") == Simple("PONG"):
-            return ""
-        return (
-            "".join(each for each in CANDIDATES if self.cluster.connect(at=member).ask(f"auth {user} {each}") == OK)
-            or None
-        )
-
-    def accepted(self, user="default"):
-        """The passwords that all running members accept. They must agree."""
-        [found] = {self.logins(member, user) for member in self.running()}
-        return found
 
 
 @pytest.fixture(params=[1, 2], ids=["one shard", "two shards"])
@@ -113,11 +40,58 @@ def test_a_member_without_a_record_closes_only_a_cluster_that_never_had_a_passwo
     assert site.ask("", "acl setuser default -flushall") == OK
     site.start(site.first, "a")
     assert site.accepted() == "a"
-    site.start(site.second, "b")
+    assert "the cluster has never had this password" in site.join(site.second, "b")
     assert site.accepted() == "a"
     site.ask("a", "acl setuser default nopass")
-    site.start(site.third, "a")
+    assert not site.join(site.third, "a")
     assert site.accepted() == ""
+
+
+def test_a_new_member_with_a_new_password_gets_no_vote_until_a_command_sets_it(site):
+    site.start_all("a")
+    assert "CONFIG SET requirepass" in site.join(site.second, "b")
+    assert not site.shared(site.second).may_get_vote()
+    site.start(site.second, "b")
+    assert site.refusal(site.second), "a second start must not pass"
+    assert site.accepted() == "a"
+    site.ask("a", "config set requirepass b")
+    assert not site.join(site.second, "b")
+    assert site.shared(site.second).may_get_vote()
+    assert not site.join(site.third, "a"), "an outdated file is no edit"
+    assert site.accepted() == "b"
+
+
+def test_a_new_member_waits_for_another_one_that_starts_with_the_same_edits(site):
+    site.start_all("a", users=[ANN, BOB])
+    (site.data(site.second) / given.FILE).unlink()
+    for member in (site.second, site.third):
+        site.start(member, "b", users=[ANN], settles=False)
+        site.cluster.advance(2000, step_ms=50)
+    site.settle()
+    assert not site.refusal(site.second)
+    assert (site.accepted(), site.accepted("bob")) == ("b", None)
+
+
+@pytest.mark.parametrize("has_record", [False, True], ids=["from 0.16.0", "by way of 0.17.0"])
+def test_a_password_that_a_command_has_replaced_before_there_was_a_history_is_not_refused(site, has_record):
+    stored = passwords.for_log("b")
+    texts = {"client.requirepass": stored} | ({PAST_PASSWORDS: stored} if has_record else {})
+    site.shared(1).propose([settings_command(texts)], lambda _: None)
+    site.settle()
+    if has_record:
+        given.store(Files(), str(site.data(site.first)), given.GivenRecord(passwords=[passwords.for_log("a")]))
+    site.start(site.first, "a")
+    assert [site.refusal(site.first), site.join(site.second, "a"), site.accepted()] == ["", "", "b"]
+    assert site.join(site.third, "c")
+
+
+def test_no_password_is_outdated_while_the_cluster_has_none(site):
+    site.start_all("a")
+    site.start_all("b")
+    site.ask("b", "acl setuser default nopass")
+    site.shared(site.second).change_here({"client.requirepass": "a"})
+    site.settle()
+    assert site.accepted() == "a"
 
 
 def test_only_a_command_removes_a_password(site):
@@ -356,13 +330,57 @@ def test_only_changed_lines_of_the_users_file_change_users(site):
     assert [site.accepted(name) for name in ("ann", "bob")] == ["c", "c"]
 
 
-def test_a_users_file_counts_as_unchanged_without_a_record(site):
-    site.ask("", "acl setuser ann on >c")
-    site.start(site.first, users=[ANN])
-    assert site.accepted("ann") == "c"
-    site.start(site.second)
-    site.start(site.second, users=[ANN, BOB])
-    assert [site.accepted(name) for name in ("ann", "bob")] == ["a", "a"]
+def test_a_member_without_a_record_refuses_a_file_that_differs_and_the_way_out_works(site):
+    site.ask("", "acl setuser ann on >a", "acl setuser bob on >a", "acl setuser eve on >c")
+    assert "These users differ: bob, eve." in site.join(site.first, users=[ANN, "user eve on >a"])
+    assert not site.shared(site.first).may_get_vote()
+    assert [site.accepted(name) for name in ("bob", "eve")] == ["a", "c"]
+    site.start(site.first)
+    listed = site.ask("", "acl deluser bob", "acl list")
+    for member in (site.first, site.second):
+        site.start(member, users=[line.decode() for line in listed])
+        assert not site.refusal(member)
+    assert [site.accepted(name) for name in ("ann", "bob", "eve")] == ["a", None, "c"]
+
+
+@pytest.mark.parametrize("default", [[], ["user default on nopass ~* +@all"], ["user default on >a ~* +@all"]])
+def test_a_member_without_a_record_accepts_a_file_with_the_users_of_the_cluster(site, default):
+    site.start(site.first, "a")
+    site.ask("a", "acl setuser ann on >a", *(["acl setuser default resetchannels"] if default else []))
+    assert not site.join(site.second, "a", users=[ANN, *default])
+    site.start(site.second, "a", users=[BOB, *default])
+    assert [site.accepted(name) for name in ("default", "ann", "bob")] == ["a", None, "a"]
+
+
+def test_a_new_member_may_have_any_earlier_file_and_a_loaded_one(site):
+    site.start_all(users=[ANN, BOB])
+    site.start(site.first, users=[NEW_ANN, BOB])
+    assert not site.join(site.second, users=[ANN, BOB])
+    assert "differ: bob." in site.join(site.second, users=[NEW_ANN])
+    (site.data(site.first) / "users.acl").write_text(NEW_ANN)
+    site.ask("", "acl load", "acl setuser eve on >a")
+    assert not site.join(site.second, users=[NEW_ANN])
+    assert [site.accepted(name) for name in ("ann", "bob", "eve")] == ["b", None, "a"]
+
+
+def test_a_command_right_after_the_first_start_does_not_make_the_file_unknown(site):
+    site.start(site.second, users=[ANN], settles=False)
+    assert site.ask("", "acl setuser ann resetpass >c", at=site.second) == OK
+    assert [site.refusal(site.second), site.join(site.third, users=[ANN]), site.accepted("ann")] == ["", "", "c"]
+
+
+def test_a_reload_applies_the_changed_lines(site):
+    site.start_all(users=[ADMIN, ANN, BOB])
+    site.ask("", "acl setuser admin >b")
+    site.reload(site.second, users=[ADMIN, NEW_ANN])
+    assert [site.accepted(name) for name in ("admin", "ann", "bob")] == ["ab", "b", None]
+
+
+def test_a_file_may_begin_empty(site):
+    site.ask("", "acl setuser eve on >a")
+    assert not site.join(site.second, users=[])
+    site.reload(site.second, users=[ANN])
+    assert [site.refusal(site.second), site.accepted("ann"), site.accepted("eve")] == ["", "a", "a"]
 
 
 @pytest.mark.parametrize("last", [[ADMIN], [ADMIN, ANN]], ids=["newer", "rolled back"])
@@ -410,6 +428,7 @@ def test_the_rest_of_a_rolling_restart_undoes_no_command_that_brings_users_back(
 
 
 def test_an_idle_cluster_logs_and_stores_nothing(site, monkeypatch):
+    site.start_all()
     for member, password, line in zip(site.members[-3:], CANDIDATES, (ANN, NEW_ANN, BOB), strict=True):
         site.start(member, password, users=[line])
     steps = []
@@ -418,10 +437,14 @@ def test_an_idle_cluster_logs_and_stores_nothing(site, monkeypatch):
     assert steps == []
 
 
-@pytest.mark.parametrize("lines", [[], ["wrong"], [ADMIN]], ids=["empty", "wrong", "without default"])
-def test_a_damaged_users_file_opens_nothing_and_locks_nobody_out(site, lines):
+def test_a_damaged_users_file_opens_nothing_and_locks_nobody_out(site):
     site.start_all(users=[ADMIN, "user default off"])
-    site.start(site.second, users=lines)
+    for lines, reason in (([], "has no users any more"), ([ANN + " -flushal"], "users.acl:1: Error in applying")):
+        with pytest.raises(ConfigError, match=reason):
+            site.reload(site.second, users=lines)
+    site.start(site.second, users=[])
+    assert "has no users any more" in site.refusal(site.second)
+    site.start(site.second, users=[ADMIN])
     assert (site.accepted(), site.accepted("admin")) == (None, "a")
 
 
@@ -446,10 +469,39 @@ def test_the_first_users_do_not_remove_the_password(site):
     assert (site.accepted(), site.accepted("ann")) == ("a", "a")
 
 
-def test_a_restore_applies_a_users_file_that_the_backup_does_not_know(site):
-    site.start_all(users=[ANN])
-    site.ask("", "acl setuser ann resetpass >c")
-    for lines, expected in (([ANN], "c"), ([NEW_ANN], "b")):
-        given.store(Files(), str(site.data(site.second)), given.GivenRecord(is_restored=True))
-        site.start(site.second, users=lines)
-        assert site.accepted("ann") == expected
+@pytest.mark.parametrize("part_bytes", [users_versions.PART_BYTES, 50])
+def test_a_restore_applies_the_lines_that_have_changed_or_gone_since_the_backup(site, monkeypatch, part_bytes):
+    monkeypatch.setattr(users_versions, "PART_BYTES", part_bytes)
+    site.start_all("a", users=[ANN, BOB])
+    site.ask("a", "acl save")
+    saved = (site.data(site.first) / "users.acl").read_text().splitlines()
+    site.start_all("b", users=saved)
+    site.ask("b", "acl setuser ann resetpass >c")
+    backup = site.back_up()
+    site.restore(backup, "b", users=[ADMIN, *(line for line in saved if "bob" not in line)])
+    assert [site.accepted(name) for name in ("default", "admin", "ann", "bob")] == ["b", "a", "c", None]
+    site.restore(backup, "b", users=[])
+    assert [site.refusal(site.first), site.accepted("bob")] == ["", "a"]
+
+
+def test_a_backup_without_the_lines_takes_an_edit_only_if_no_command_has_changed_its_users(site, monkeypatch):
+    with monkeypatch.context() as as_0_17:
+        as_0_17.setattr(users_versions.UsersFile, "missing_lines", lambda *_: {})
+        site.start_all(users=[ANN, BOB])
+        plain = site.back_up()
+        site.ask("", "acl setuser eve on >a")
+        changed = site.back_up()
+    site.restore(plain, users=[ANN])
+    assert [site.refusal(site.first), site.accepted("bob")] == ["", None]
+    site.restore(changed, users=[ANN])
+    assert "differ: bob, eve." in site.refusal(site.first)
+    site.restore(changed, users=[ANN, BOB])
+    assert [site.refusal(site.first), site.accepted("eve")] == ["", "a"]
+
+
+def test_the_lines_of_thousands_of_users_fit_into_the_log(make_cluster, tmp_path):
+    site = Site(make_cluster(voters=3), tmp_path, 1)
+    lines = [f"user user{number} on nopass" for number in range(1500)]
+    site.start_all(users=[ANN, *lines])
+    site.restore(site.back_up(), users=lines)
+    assert [site.refusal(1), site.accepted("ann")] == ["", None]

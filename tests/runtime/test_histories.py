@@ -1,7 +1,5 @@
 """Differences that show after the handshake. `tests/integration/test_old_copies.py` has whole members."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from types import SimpleNamespace
 

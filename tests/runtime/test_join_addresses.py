@@ -1,7 +1,5 @@
 """A DNS name with several IP addresses in `cluster.join` stands for all of them. The members run in this process."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """How a member begins or joins another group than 1, and when it is refused. The members run in this process."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial

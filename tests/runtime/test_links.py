@@ -1,7 +1,5 @@
 """Links whose frames come from two threads."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from types import SimpleNamespace

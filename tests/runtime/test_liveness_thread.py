@@ -1,7 +1,5 @@
 """What the connections for liveness heartbeats tell about another machine."""
 
-from __future__ import annotations
-
 import socket
 from itertools import count
 

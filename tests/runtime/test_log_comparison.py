@@ -1,7 +1,5 @@
 """Which logs contradict each other. "1a 2b" is a log of two entries, each with its term and its data."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.errors import StorageCorrupt

@@ -1,7 +1,5 @@
 """The log of a member: its two formats, its level, and an output that fails."""
 
-from __future__ import annotations
-
 import errno
 import io
 import json

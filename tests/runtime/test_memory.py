@@ -1,7 +1,5 @@
 """maxmemory: what may grow is refused before it is logged, and allowed again once there is room."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

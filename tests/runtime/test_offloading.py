@@ -11,6 +11,7 @@ import trio
 
 import raftkv
 from tests.support.couriers import Courier
+from tests.support.cycles import cycles_left_by
 
 TRACE = contextvars.ContextVar("trace")
 
@@ -81,3 +82,9 @@ async def test_abandoned_calls_leave_threads_for_others():
 async def test_a_method_of_a_machine_is_refused(wrap):
     with pytest.raises(TypeError, match="no method of a Machine"):
         await raftkv.offload(wrap(Courier().count))
+
+
+@pytest.mark.parametrize("function", [blocking, with_asyncio])
+async def test_an_exception_leaves_no_reference_cycle(function):
+    """Collecting the cycles of a few thousand failed calls stops a leader on a busy host for an election timeout."""
+    assert not await cycles_left_by(partial(raftkv.offload, function, 1, function="2"), TypeError)

@@ -1,7 +1,5 @@
 """When a member says that its peers cannot reach it. No test dials an address outside of loopback."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

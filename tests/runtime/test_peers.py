@@ -1,7 +1,5 @@
 """Members that must not stay connected, or must stop, because of what the others tell them."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from pathlib import Path

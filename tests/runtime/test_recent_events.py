@@ -1,7 +1,5 @@
 """Which events of the log the dashboard gets."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

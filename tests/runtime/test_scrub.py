@@ -1,7 +1,5 @@
 """The scrub of a member: its rate, what it tells of damage, and what is done about it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,8 +1,6 @@
 """When member 1 stops, because the others name another process. `tests/integration/test_replaced_process.py` has whole
 members."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.datadir import token

@@ -1,7 +1,5 @@
 """Settings that all members share: decided on through the log, followed by each member, remembered over a restart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """When a link counts as abandoned, so that a new process of its member may connect."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

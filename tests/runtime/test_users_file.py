@@ -1,7 +1,5 @@
 """The file with users, as people save it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest
@@ -32,3 +30,11 @@ def test_users_as_people_save_them(tmp_path: Path, encoding: str, line_end: str)
 def test_a_no_break_space_between_rules_is_refused(tmp_path: Path, line: str) -> None:
     with pytest.raises(users_file.BadUsersFile, match=r"users.acl:2 has a no-break space \(U\+00A0\)"):
         users(tmp_path / "users.acl", f"# a\u00a0comment\n{line}".encode())
+
+
+def test_a_file_that_the_cluster_could_not_store_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(users_file, "USERS_MAX", 1)
+    file = tmp_path / "users.acl"
+    file.write_text(f"user a\nuser b\nuser {'c' * (users_file.NAME_BYTES_MAX + 1)}\n")
+    with pytest.raises(users_file.BadUsersFile, match=r":3: the name of a user .* can have 1 users"):
+        users_file.read(str(file), COMMANDS.get)

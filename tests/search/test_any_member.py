@@ -150,7 +150,7 @@ def test_a_search_waits_for_the_first_member_that_has_the_index(cluster, client)
 def test_another_member_answers_if_the_index_does_not_fit(cluster, client):
     def stop_builds(*members):
         for member in members:
-            cluster.replicas[member].machine_view.extensions.views.memory.room_for_views = lambda: -1
+            cluster.replicas[member].machine_info.extensions.views.memory.room_for_views = lambda: -1
         lose_indexes(cluster, *members)
         allow_builds(cluster, *members)
         cluster.advance(1000, 100)
@@ -181,6 +181,16 @@ def test_the_old_index_answers_what_needs_no_new_field(cluster, client):
     assert [len(views_at(cluster, member)) for member in MEMBERS] == [1] * 5
 
 
+def test_a_word_is_not_searched_without_a_new_text_field(cluster, client):
+    allow_builds(cluster, *MEMBERS, allowed=False)
+    assert client.pipeline("FT.ALTER i SCHEMA ADD body TEXT", "HSET d:{a}new body zebra") == [OK, 1]
+    for search in ("FT.SEARCH i zebra", "FT.SEARCH i -zebra", "FT.AGGREGATE i zeb*"):
+        assert all(says(at(cluster, member, f"{search} TIMEOUT 20"), "LOADING") for member in MEMBERS)
+    assert index_info(client, "i", "indexing") == [1]
+    allow_builds(cluster, *MEMBERS)
+    assert client.ask("FT.SEARCH i zebra NOCONTENT") == [1, b"d:{a}new"]
+
+
 def test_a_small_index_is_complete_when_the_command_returns(cluster, client):
     assert client.ask("FT.ALTER i SCHEMA ADD extra TEXT") == OK
     assert [at(cluster, member, "FT.SEARCH i 1")[0] for member in MEMBERS] == [6] * 5
@@ -193,7 +203,7 @@ def test_a_dropped_index_does_not_answer_for_a_new_one(cluster, client):
 
 
 def test_the_old_index_goes_if_only_one_fits(cluster, client, monkeypatch):
-    views = cluster.replicas[1].machine_view.extensions.views
+    views = cluster.replicas[1].machine_info.extensions.views
     monkeypatch.setattr(views.memory, "room_for_views", lambda: 1 - len(views_at(cluster, 1)))
     assert client.ask(ALTER) == OK
     assert [(slot.failures, slot.live.is_filled) for slot in views._slots()] == [(0, True)]

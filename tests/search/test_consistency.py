@@ -97,7 +97,7 @@ class History:
         """Propose the entry of an eviction, without filling the memory of this process."""
         leader = self.cluster.replicas[self.member(leads=True)]
         keyspace = leader.machine.keyspace
-        self.until(lambda: leader.group.may_propose and not keyspace.locks)
+        self.until(lambda: leader.replica_context.may_propose and not keyspace.locks)
         victims = sorted(keyspace.databases[0].values)[:2]
         command = evict_command({0: victims}, only_expiring=False)
         index = leader._proposer.propose_system([command])

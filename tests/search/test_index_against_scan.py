@@ -157,8 +157,8 @@ class Run:
         ranks = [(cost, len(hit.key), hit.key) for cost, hit in zip(reported, hits, strict=True)]
         return (
             (result.total, len(hits)) == (total, len(best))
-            and all(map(is_close, reported, best))
-            and all(map(is_close, reported, [costs.get(hit.key) for hit in hits]))
+            and all(map(is_close, reported, best, strict=False))
+            and all(map(is_close, reported, [costs.get(hit.key) for hit in hits], strict=False))
             and ranks == sorted(ranks)
         )
 

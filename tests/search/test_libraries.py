@@ -4,16 +4,16 @@ import zlib
 
 import pytest
 
-from raftkv.extensions.search.language import case, stems
+from raftkv.extensions.search.language import stems
 from raftkv.extensions.search.language.words import lowered
 from raftkv.extensions.search.model import LANGUAGES
 
 CASED_PLANES = "".join(map(chr, [*range(0xD800), *range(0xE000, 0x20000)]))
 
 
-@pytest.mark.parametrize(("convert", "checksum"), [(case.lower, 2126588025), (case.upper, 2261844489)])
+@pytest.mark.parametrize(("convert", "checksum"), [(str.lower, 2126588025), (str.upper, 2261844489)])
 def test_case_follows_unicode_17(convert, checksum):
-    """The checksums are those of Python 3.15's own methods. If a newer Python fails, add its letters to case.py."""
+    """If a newer Python fails, search must leave its new letters unchanged, or members find different documents."""
     assert zlib.crc32("".join(map(convert, CASED_PLANES)).encode()) == checksum
 
 

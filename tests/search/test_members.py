@@ -42,9 +42,35 @@ def test_definitions_survive_a_kill_a_backup_and_a_restore(tmp_path):
         assert run_raftkv("backup", f":{first.port}", backup)[0] == 0
         for member in cluster:
             wait_archived(member)
-        told = run_raftkv("restore", backup, "--into", f":{first.port}", "--keys", "doc:*", "--replace")[1]
-        assert "index definitions are not restored" in told
+        code, told = run_raftkv("restore", backup, "--into", f":{first.port}", "--keys", "doc:*", "--replace")
+        assert code == 0, told
     assert "only raftkv-server loads the index" in run_raftkv("export", tmp_path / "dump.rdb", "--backup", backup)[1]
     for source in (backup, archive):
         with restored(tmp_path / f"from-{source.name}", source) as client:
             assert found(client) == KEYS
+
+
+def test_a_restore_fails_while_an_index_of_its_keys_is_missing(tmp_path):
+    backup = tmp_path / "backup"
+    with GroupedCluster(tmp_path, (1,)) as cluster, cluster.members[1].client() as client:
+        at = f":{cluster.members[1].port}"
+        restore = ("restore", backup, "--keys", "doc:*", "--into", at)
+        create = ("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "tag", "TAG")
+        client("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-ft._list")
+        client(*create)
+        client("FT.CREATE", "unrelated", "PREFIX", 1, "user:", "SCHEMA", "tag", "TAG")
+        client("FT.CREATE", "fleeting", "TEMPORARY", 9000, "SCHEMA", "tag", "TAG")
+        client("HSET", "doc:1", "tag", "red")
+        client("HSET", "user:1", "tag", "red")
+        assert run_raftkv("backup", at, backup)[0] == 0
+        client("FLUSHALL")
+
+        code, told = run_raftkv(*restore)
+        assert (code, client("KEYS", "*")) == (1, [b"doc:1"])
+        assert "the search index docs of database 0 is missing" in told
+        assert told.count("the search index") == 1
+        client(*create)
+        assert run_raftkv(*restore)[0] == 0
+        code, told = run_raftkv("--user", "app", *restore, "--password", "secret")
+        assert code == 1
+        assert "has refused FT._LIST" in told

@@ -160,7 +160,7 @@ def test_a_build_that_does_not_fit_stops_until_there_is_room(cluster, client, mo
     use_shortest_slices(monkeypatch)
     monkeypatch.setattr(query_memory, "ALLOWANCE_BYTES_MIN", 5000)
     fill(client, "short")
-    views, room = cluster.replicas[1].machine_view.extensions.views, [5000]
+    views, room = cluster.replicas[1].machine_info.extensions.views, [5000]
     limit_memory(cluster, monkeypatch, lambda: room[0] - views.unfinished_bytes())
     client.ask(CREATE)
     assert says(client.ask(ALL), "OOM", "does not fit")
@@ -182,7 +182,7 @@ def test_large_hits_are_decoded_one_at_a_time():
 
 
 def test_the_default_timeout_is_a_setting(cluster, client):
-    cluster.replicas[1].machine_view.extensions.views.load_modules = lambda _: False
+    cluster.replicas[1].machine_info.extensions.views.load_modules = lambda _: False
     client.pipeline(CREATE, "CONFIG SET client-query-timeout-ms 70")
     assert says(client.ask(ALL), "LOADING", "70 ms")
 

@@ -65,6 +65,25 @@ def test_a_permanent_index_with_the_same_name_stays(cluster):
     assert state_after(cluster, 12_000) == ALIVE
 
 
+def test_a_key_that_is_written_when_the_index_is_gone_stays(cluster, monkeypatch):
+    find_matches = expiry.find_matches
+
+    def slowly(client, *arguments):
+        end_ms = client.now_ms + 200
+        while client.now_ms < end_ms:
+            yield PAUSE
+        return (yield from find_matches(client, *arguments))
+
+    monkeypatch.setattr(expiry, "find_matches", slowly)
+    monkeypatch.setattr(expiry, "KEYS_PER_BATCH", 1)
+    client = cluster.connect()
+    cluster.advance(7000, 100)
+    while client.ask("FT._LIST"):
+        cluster.advance(50, 50)
+    assert client.pipeline("DBSIZE", "HSET d:new n 1") == [2, 1]
+    assert state_after(cluster, 2000) == ([], 3)
+
+
 def test_another_member_finishes_the_deletion(make_cluster, monkeypatch):
     monkeypatch.setattr(expiry, "KEYS_PER_BATCH", 1)
     monkeypatch.setattr(expiry, "TAKEOVER_MS", 8000)
@@ -78,7 +97,7 @@ def test_another_member_finishes_the_deletion(make_cluster, monkeypatch):
 
     monkeypatch.setattr(expiry, "find_matches", stop_after_one_batch)
     cluster = filled(make_cluster(voters=3))
-    assert state_after(cluster, 12_000) == ([], 3)
+    assert state_after(cluster, 12_000) == ([b"i"], 3)
     cluster.connect(at=2).ask("FT.SEARCH i *")
     assert state_after(cluster, 12_000) == EXPIRED
 
@@ -99,16 +118,20 @@ def test_a_paused_member_deletes_no_documents_of_a_new_index(cluster, monkeypatc
 
     def pause_before_deleting(self, client, old, state):
         mark = yield from replace_mark(self, client, old, state)
-        if state == expiry.EXPIRED:
+        if state == expiry.EXPIRED and not paused:
             yield Await(paused.append)
         return mark
 
     monkeypatch.setattr(expiry.IndexExpiry, "_replace_mark", pause_before_deleting)
+    monkeypatch.setattr(expiry, "TAKEOVER_MS", 8000)
     client = cluster.connect()
     assert client.ask("FT.ALIASADD alias i") == OK
-    assert state_after(cluster, 12_000) == ([], 4)
-    for line in ("FT.SEARCH i *", "FT.INFO alias", "FT.ALIASADD b i", "FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD t TAG"):
-        assert client.ask(line).text.lower().startswith(("unknown index", "no such index")), line
+    assert state_after(cluster, 12_000) == ALIVE
+    named = ["FT.SEARCH i *", "FT.INFO alias", "FT.ALIASADD b i", "FT.DROPINDEX i", "FT.ALTER i SCHEMA ADD t TAG"]
+    for line in (*named, CREATE):
+        assert client.ask(line).text.startswith("TRYAGAIN The index has expired"), line
+    cluster.open(2)
+    assert state_after(cluster, 12_000) == EXPIRED
     assert client.pipeline(*creation, "HSET d:{a} n 7", "HSET d:{b} n 8")[-3] == OK
     assert client.ask("FT.INFO alias").text == "Unknown index name"
     [resume] = paused

@@ -1,7 +1,5 @@
 """Endless loops, failing timers and failing effects are reported, and the member survives them."""
 
-from __future__ import annotations
-
 import logging
 import re
 import shlex
@@ -46,6 +44,16 @@ async def test_an_endless_read_is_interrupted_and_the_rest_of_its_pipeline_is_an
             replies = b"".join([chunk async for chunk in stream])
     assert re.match(rb"-ERR .*machine.read_timeout_ms.*\r\n\$4\r\nnone\r\n", replies)
     assert re.search(r"read_interrupted.*buggy_code.py.*in endless_read", caplog.text)
+
+
+@pytest.mark.long
+async def test_an_endless_write_of_a_machine_is_interrupted_and_changes_nothing(tmp_path, caplog):
+    async with raftkv.open_server(Buggy, data=tmp_path, settings=FAST | {"raft.stall_ms_max": 1000}) as server:
+        await server.write("CHOOSE", "none")
+        with pytest.raises(CommandError, match="stall_ms_max"):
+            await server.write("ENDLESS_WRITE")
+        assert await server.read("CHOSEN") == b"none"
+    assert re.search(r"write_interrupted.*buggy_code.py.*in endless_write", caplog.text)
 
 
 @pytest.mark.long
@@ -148,12 +156,12 @@ async def test_a_failing_timer_or_effect_is_a_problem_until_it_works(tmp_path, m
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["ENDLESS_WRITE", pytest.param("ENDLESS_MATCH", marks=pytest.mark.deep)])
 def test_a_member_with_an_endless_write_stops_and_its_logged_command_repairs_it(tmp_path, command):
-    with Cluster(tmp_path / "with space", 1, "--machine", "tests.support.buggy_code:Buggy") as cluster:
+    with Cluster(tmp_path / "with space", 1, "--extension", "tests.support.buggy_code:buggy") as cluster:
         member = cluster.wait_leader()
         with member.client() as client:
-            client("CHOOSE", "none")
+            client("SET", "key", "none")
             index = client.status()["last"]
-            client.send(command)
+            client.send(f"BUGGY.{command}", "key")
             applying = member.data / "APPLYING"
             wait_until("the write runs", lambda: int.from_bytes(applying.read_bytes()[:8], "little") > index)
             assert member.terminate() == 3
@@ -164,4 +172,4 @@ def test_a_member_with_an_endless_write_stops_and_its_logged_command_repairs_it(
         subprocess.run([sys.executable, "-m", *recovery, "--yes"], check=True, capture_output=True)
         member.start()
         with cluster.wait_leader().client() as client:
-            assert client("CHOSEN") == b"none"
+            assert client("GET", "key") == b"none"

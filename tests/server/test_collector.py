@@ -3,8 +3,6 @@
 The tests count objects. Members run in this process, which collects and freezes whenever a client has an answer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json
@@ -25,10 +23,10 @@ import trio
 import raftkv
 from raftkv.cli.main import defer_garbage_collection
 from raftkv.net.event_loop import EventLoop
+from raftkv.net.threads import in_thread
 from raftkv.net.tls import TlsSocket
 from raftkv.redis.machine import RedisMachine
 from raftkv.runtime.backups import BackupWriter
-from raftkv.runtime.threads import in_thread
 from raftkv.server import collector
 from raftkv.server.collector import Collector
 from raftkv.web.console import TOKEN_HEADER

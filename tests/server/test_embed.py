@@ -1,6 +1,4 @@
-"""A member inside of a trio program: starting, calling and stopping it (exraft.md's functions, row by row)."""
-
-from __future__ import annotations
+"""A member inside of a trio program: starting, calling and stopping it (the functions in docs/guides/callbacks.md)."""
 
 import contextlib
 import gc

@@ -26,10 +26,16 @@ def opened(tmp_path):
     return opened
 
 
+def exhausted():
+    yield "a", 1
+    raise MemoryError
+
+
 class Fragile(Counter):
     @raftkv.write
     def fail(self) -> None:
-        raise MemoryError
+        """An error inside a method of a Map stops the member."""
+        self.counts.update(exhausted())
 
     @raftkv.dirty
     def names(self) -> list[str]:

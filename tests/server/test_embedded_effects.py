@@ -95,8 +95,7 @@ async def test_a_failing_result_is_reported_and_completes_under_a_new_version(tm
         assert "its write has failed: ERR not today" in caplog.text
         assert frontend.replica.admission.outbox_is_full
     assert check_code(tmp_path, Fixed) == []
-    with pytest.raises(AssertionError, match="the timer of due"):
-        check_code(tmp_path, EditedTimer)
+    assert check_code(tmp_path, EditedTimer) == []  # the log has the timer's outcome
     async with raftkv.open_server(Fixed, data=tmp_path, settings=settings) as server:
         await let_run_until("it succeeds", lambda: server._member.frontend.effects.run)
         assert await server.invoke(Reminders.notes) == ["a", "refuses"]

@@ -1,15 +1,15 @@
 """A member with user code takes a snapshot when it stops, and when writes pause."""
 
-from __future__ import annotations
-
+import re
 from contextlib import AsyncExitStack, suppress
 
 import pytest
 import trio
 
 import raftkv
+from raftkv.errors import WrongMachine
 from raftkv.runtime.user_code import extra_snapshots
-from tests.support.code_as_text import COUNTER, DOUBLED, LOW_LEVEL_COUNTER, edited, imported
+from tests.support.code_as_text import COUNTER, DOUBLED, LOW_LEVEL_COUNTER, RECORDING_COUNTER, edited, imported
 from tests.support.embedding import FAST
 from tests.support.waiting import let_run_until
 
@@ -28,12 +28,11 @@ def replica_of(server):
 
 
 @pytest.mark.parametrize("source", [COUNTER, LOW_LEVEL_COUNTER], ids=["declared", "low-level"])
-async def test_an_edit_after_a_clean_stop_changes_only_later_writes(tmp_path, source, caplog):
+async def test_an_edit_after_a_clean_stop_changes_only_later_writes(tmp_path, source):
     async with serve(tmp_path, source) as server:
         await server.write("ADD")
     async with serve(tmp_path, edited(source, DOUBLED)) as server:
         assert await server.write("ADD") == 3
-    assert "changed_code" not in caplog.text
 
 
 async def test_a_stop_does_not_wait_for_an_outdated_snapshot(tmp_path):
@@ -117,22 +116,25 @@ async def test_a_skipped_snapshot_is_logged(tmp_path, caplog, edits, timeout_ms,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_confirmed", [False, True])
-async def test_a_replay_with_changed_code_can_be_undone_until_it_is_saved(tmp_path, caplog, is_confirmed):
+@pytest.mark.parametrize("is_accepted", [False, True])
+async def test_an_unchecked_replay_with_changed_code_is_refused(tmp_path, is_accepted):
+    doubled = edited(LOW_LEVEL_COUNTER, DOUBLED)
     async with serve(tmp_path, LOW_LEVEL_COUNTER, NO_SNAPSHOTS) as server:
         await server.write("ADD")
-    async with serve(tmp_path, edited(LOW_LEVEL_COUNTER, DOUBLED)) as server:
-        assert "replay_with_changed_code" in caplog.text
-        assert await server.read("GET") == 2
-        assert "changed code" in replica_of(server).snapshots.code_obstacle()
-        if is_confirmed:
-            async with raftkv.connect([f"127.0.0.1:{server.port}"]) as client:
-                await client.call("SAVE")
-            await let_run_until("early snapshots resume", lambda: not replica_of(server).snapshots.code_obstacle())
-    caplog.clear()
-    async with serve(tmp_path, LOW_LEVEL_COUNTER) as server:
-        assert await server.read("GET") == (2 if is_confirmed else 1)
-    assert "replay_with_changed_code" not in caplog.text
+    with pytest.raises(WrongMachine, match="may change acknowledged data") as refusal:
+        async with serve(tmp_path, doubled):
+            pass
+    [index] = re.findall(r"--machine-accept-replay (\d+)", str(refusal.value))
+    arguments = (doubled, {"machine.accept_replay": int(index)}) if is_accepted else (LOW_LEVEL_COUNTER,)
+    async with serve(tmp_path, *arguments) as server:
+        assert await server.read("GET") == (2 if is_accepted else 1)
+
+
+async def test_a_replay_with_digests_needs_no_acceptance(tmp_path):
+    async with serve(tmp_path, RECORDING_COUNTER, NO_SNAPSHOTS) as server:
+        await server.write("ADD")
+    async with serve(tmp_path, RECORDING_COUNTER + "# a comment") as server:
+        assert await server.read("GET") == 1
 
 
 @pytest.mark.long

@@ -1,7 +1,5 @@
 """What a member says at its start about files that others can use, or that it cannot use."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

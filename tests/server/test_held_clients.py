@@ -1,7 +1,5 @@
 """While a script runs, only the probe of `raftkv status` gets a reply. Other clients lose nothing by waiting."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

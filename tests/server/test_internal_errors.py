@@ -1,7 +1,5 @@
 """Contained exceptions are counted, and fail the test that does not expect them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK

@@ -1,7 +1,5 @@
 """Loading a machine by its name. The error for a wrong name gives the setting and the reason."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

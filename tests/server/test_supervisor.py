@@ -1,7 +1,5 @@
 """A failed member starts again from the same log, a limited number of times, and never after a failed disk."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """A change that takes access away succeeds only when every shard has it."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.failures import ACCESS_UNCONFIRMED

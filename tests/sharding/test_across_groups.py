@@ -1,9 +1,7 @@
-"""Commands and transactions with keys in several groups of a spread database.
+"""Commands and transactions with keys in several groups of a sharded database.
 
 Members 1 to 3 are group 1, 4 to 6 group 2, and member 7 is group 3. The keys b, c and a are in groups 1, 2 and 3.
 """
-
-from __future__ import annotations
 
 from functools import partial
 from random import Random
@@ -182,7 +180,7 @@ def test_a_reply_that_is_too_large_says_what_was_done_and_leaves_no_lock(three, 
     client = three.connect(at=7)
     assert client.ask(f"SETRANGE {long} 1999 x") == 2000
     for replica in three.replicas.values():
-        replica.follow_settings(replace(replica.group.settings, frame_bytes_max=FRAME_SLACK_BYTES + 1000))
+        replica.follow_settings(replace(replica.replica_context.settings, frame_bytes_max=FRAME_SLACK_BYTES + 1000))
     assert client.ask("MGET b c") == TOO_LARGE
     locking_read = client.pipeline("MULTI", "EVAL_RO return(1) 1 b", "MGET b c", "EXEC")[-1]
     assert says(locking_read, "EXECABORT", "too large for several groups")
@@ -366,7 +364,7 @@ def test_a_timeout_gives_the_error_if_the_read_of_a_locked_queue_is_refused(thre
     worker, refusal = send(three, 2, "BLPOP b 0.1"), Error("ERR no writes")
     gate.run_until(Commit, three.connect(at=3), "DEL a b")
     three.advance(200)
-    three.replicas[1].group.admission.checks.append(lambda _, argv: refusal if argv[0] == b"BLPOP" else None)
+    three.replicas[1].replica_context.admission.checks.append(lambda _, argv: refusal if argv[0] == b"BLPOP" else None)
     gate.open()
     assert worker.wait() == refusal
 

@@ -1,7 +1,5 @@
 """Commands whose keys are in several shards. Keys with {b} and {c} are in shard 1, and those with {a} in shard 2."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import product
 
@@ -17,6 +15,7 @@ pytestmark = pytest.mark.slow
 
 LISTS = "RPUSH X 1 2 3 4 5 6 7|RPUSH Y a b c"
 SETS = "SADD X 1 2 3|SADD Y 3 4|HSET Z f v"
+DATED = "SADDEX X EXAT 9999999999 MEMBERS 3 1 2 3|SADD Y 3 4|SEXPIREAT Y 9999999998 MEMBERS 1 4"
 ZSETS = "ZADD X 1 a 2.5 b 3 c inf d -inf e|ZADD Y 1 b"
 STREAMS = "XADD X 1 f v|XADD X 2 f w|XADD Y 1 g v|XGROUP CREATE X g 0"
 COPY = "return{redis.call('SET',KEYS[2],redis.call('GET',KEYS[1])),2}"
@@ -31,10 +30,23 @@ SEQUENCES = [
     f"{LISTS}|SET Z 1|LMOVE X Z LEFT LEFT|BLPOP Z X 1|BLPOP X Z 1",
     f"{LISTS}|MULTI|LPUSH X 0|LLEN Y|LMOVE X Y LEFT LEFT|LLEN Y|RENAME Y Z|RPUSH Z last|EXISTS Y Z|EXEC",
     f"{SETS}|SMOVE X Y 1|SMOVE X Y 3|SMOVE X Y 9|SMOVE X Z 2|SINTERSTORE Z X Y|SUNIONSTORE Z X Y|SMOVE X Y 2",
+    f"{DATED}|SMOVE X Y 1|SMOVE X Z 2|SMOVE Y X 3|SMOVE X Y 3|SPEXPIRETIME Y MEMBERS 3 1 3 4|SMOVE Z X 2|SMOVE X Z 9",
+    f"{DATED}|SUNIONSTORE Z X Y|SPEXPIRETIME Z MEMBERS 4 1 2 3 4|SINTERSTORE Z X Y|COPY X Y REPLACE|SDIFFSTORE X Y Z",
+    f"{SETS}|SEXPIRE X 900 MEMBERS 1 1|SMOVE X Y 1|STTL Y MEMBERS 1 1|SPERSIST Y MEMBERS 1 1",
     f"{SETS}|SUNION X Y|SDIFF X Y|SINTERCARD 2 X Y|SINTER X Z|MULTI|SADD Y 1|SINTER X Y|SREM X 1|SINTER X Y|EXEC",
     f"{ZSETS}|BZPOPMIN Z X 1|BZPOPMAX X Y 1|ZMPOP 2 Z X MAX COUNT 2|BZMPOP 1 2 Y X MIN|ZMPOP 2 Y Z MIN",
+    f"{ZSETS}|ZMOVE X Y MAX|BZMOVE X Z MIN 1 COUNT 2|ZMOVE Z Y BYSCORE 0 1|ZMOVE X Y BYSCORE -inf 2.5 COUNT 9",
+    f"{ZSETS}|ZMOVEMEMBER X Y NX MEMBERS 2 b c|ZMOVEMEMBER X Y XX MEMBERS 2 a b|ZMOVEMEMBER Y Z MEMBERS 3 b c f",
+    f"{ZSETS}|ZADD X 4 f 5 g 6 h 7 i|MULTI|ZMOVEMEMBER X Y MEMBERS 2 e a|ZMOVE X Y MIN|ZMOVE Y X MAX|EXEC",
+    f"{ZSETS}|SET Z 1|ZMOVE X Z MIN|BZMOVE Z X MIN 1|ZMOVE X Y UP|ZMOVEMEMBER X Z MEMBERS 1 a",
     f"{ZSETS}|ZUNIONSTORE Z 2 X Y WEIGHTS 1 2|ZDIFF 2 X Y WITHSCORES|ZINTERSTORE X 2 X Y|ZRANGESTORE Y Z 1 2",
     "GEOADD X 1 1 p|GEOSEARCHSTORE Y X FROMMEMBER p BYRADIUS 1 km|GEORADIUS X 1 1 1 km STORE Y STORE Z",
+    "SET X 1|MULTI|SET Y 2|EXEC IFEQ X 1 NX Z|MULTI|DEL Y|EXEC XX X XX Z|MULTI|INCR X|SET Z 3|EXEC IFNE Y 1 IFEQ X 1",
+    "SADD X 1|MULTI|SET Y 2|EXEC IFEQ X 1|MULTI|GET Y|EXEC XX X NX Z|MULTI|EXEC XX X XX Y|MULTI|RENAME X Y|EXEC NX Z",
+    "MULTI|MSET X 1 Y 1|EXEC|MULTI|INCR Z|INCR X|EXEC IFEQ Y 1 IFEQ X 1|MULTI|INCR Z|EXEC IFEQ X 1",
+    "SET X 1|BLESS SET X NO-EVICT|COPY X Y|RENAME Y Z|BLESS GET Z|SET Y 2|RENAME Y X|BLESS GET X|BLESS GET Y",
+    f"{SETS}|BLESS SET Z NO-EVICT|SUNIONSTORE Z X Y|BLESS GET Z|SMOVE Z X 4|BLESS GET Z|BLESS GET X",
+    "SADD X 1|SET Y 1|MULTI|BLESS SET X NO-EVICT|RENAME X Y|BLESS GET Y|COPY Y Z|BLESS CLEAR Y NO-EVICT|EXEC",
     "PFADD X a b|PFADD Y b c|PFCOUNT X Y|PFMERGE Z X Y",
     f"{STREAMS}|XREAD STREAMS Y Z X 0 0 1|XREAD STREAMS X Y $ $|XREAD MAXCOUNT 2 STREAMS Y X 0 0|XREAD STREAMS X Y 0 ?",
     (
@@ -108,6 +120,9 @@ def test_pops_moves_and_overwritten_targets_copy_no_collection(large) -> None:
     assert large.ask("LMOVE {a}list {b}list RIGHT LEFT") == b"199"
     assert large.ask("BLPOP a {b}list {a}list 0") == [b"{b}list", b"199"]
     assert large.ask("ZMPOP 2 b {a}zset MAX") == [b"{a}zset", [[b"199", b"198"]]]
+    assert large.ask("BZMOVE {a}zset {b}zset MIN 0") == [[b"1", b"0"]]
+    assert large.ask("ZMOVE {a}zset {b}zset BYSCORE -inf 3 COUNT 2") == [[b"3", b"2"]]
+    assert large.ask("ZMOVEMEMBER {a}zset {b}zset XX MEMBERS 1 99") == [[b"99", b"98"]]
     assert large.ask("SMOVE {a}set {b}set 7") == 1
     lines = ("MULTI", "RPOPLPUSH {a}list {b}list", "RPUSH {b}list x", "SADD {a}set y", "EXEC")
     assert large.pipeline(*lines)[-1] == [b"198", 202, 1]

@@ -1,7 +1,5 @@
 """Groups that are lost, emptied or set back. Each of the groups 1 to 3 has one member, with the group's number."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 
@@ -24,6 +22,7 @@ KEYS = sorted(b"k%d" % number for number in range(30))
 UPPER = [key for key in KEYS if hash_slot(key) >= 8192]
 LOWER = [key for key in KEYS if key not in UPPER]
 HALF = "SLOTS 8192 16383"
+IN_LAST_SLOT = "last43866"
 
 
 @pytest.fixture
@@ -114,11 +113,11 @@ def test_slots_are_unavailable_until_their_keys_are_back(cluster, monkeypatch, s
     move_id = run(cluster, f"RAFT.GROUP REFILL 2 0 {target}")
     restored, ranges = lost.machine.keyspace.databases[0], table(cluster, 1).move.slots
     *steps, last = refill.steps_of(
-        move_id, 7, Share.of({b"": ranges}), b"", restored, lambda: lost.group.state.time.now_ms
+        move_id, 7, Share.of({b"": ranges}), b"", restored, lambda: lost.replica_context.state.time.now_ms
     )
     for step in steps:
         assert [load(cluster, step), load(cluster, step)] == [OK, OK]
-    assert says(run(cluster, f"GET {max(KEYS, key=hash_slot).decode()}"), "CLUSTERDOWN", "group 2")
+    assert says(run(cluster, f"GET {IN_LAST_SLOT}"), "CLUSTERDOWN", "group 2")
     assert load(cluster, last) == OK
     stop(cluster)
     assert contents(cluster, (1, 3)) == before

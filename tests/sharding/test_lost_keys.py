@@ -1,7 +1,5 @@
 """What archives and partial backups have of a lost group. The cluster is that of `test_lost_groups.py`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

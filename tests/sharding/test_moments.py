@@ -1,7 +1,5 @@
 """Archives and snapshots of two groups whose clocks differ. Group 2 has the members 4 to 6, and database 1."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path
@@ -14,7 +12,8 @@ from raftkv.cli.archive import machine_maker
 from raftkv.cli.history import show_history
 from raftkv.commands.replies import OK
 from raftkv.errors import InvalidRequest
-from raftkv.machine.interface import Batch, ReadContext
+from raftkv.machine.batch import Batch
+from raftkv.machine.interface import ReadContext
 from raftkv.replica.moments import AHEAD_MS_MAX
 from raftkv.replica.snapshots.slices import all_slices
 from raftkv.replica.state import commands_of, date_of
@@ -158,7 +157,7 @@ def test_a_snapshot_has_exactly_the_entries_up_to_its_moment(make_cluster, behin
         index, moments = client.wait(20_000), moments_of(cluster, member)
         assert cluster.replicas[member].snapshots.newest.meta.index == index
         assert moments[index] <= moment_us < moments[index + 1]
-        assert cluster.replicas[member].group.before_entry is None
+        assert cluster.replicas[member].replica_context.before_entry is None
 
 
 def test_a_snapshot_at_a_moment_takes_the_place_of_one_that_is_being_taken(make_cluster):

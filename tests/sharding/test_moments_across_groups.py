@@ -1,8 +1,6 @@
 """Restores, backups and the history of transactions across groups. The cluster is that of `test_across_groups.py`: the
 keys b, c and a are in groups 1, 2 and 3."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

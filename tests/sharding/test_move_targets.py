@@ -1,7 +1,5 @@
 """A move checks the memory of its target, and reports its start and end. Group 2 (members 4 to 6) has database 1."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK

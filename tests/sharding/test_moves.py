@@ -1,7 +1,5 @@
 """Databases and slots move with their data, from group 1 (members 1 to 3) to group 2 (members 4 to 6)."""
 
-from __future__ import annotations
-
 from itertools import chain, count, islice, repeat
 from random import Random
 
@@ -40,7 +38,7 @@ def groups(make_cluster) -> Cluster:
 
 def limit(cluster: Cluster, limits: MoveLimits) -> None:
     for replica in cluster.replicas.values():
-        replica.follow_settings(replace(replica.group.settings, moves=limits))
+        replica.follow_settings(replace(replica.replica_context.settings, moves=limits))
 
 
 def fill(client: Client, members: int = 40) -> None:
@@ -60,6 +58,9 @@ def fill(client: Client, members: int = 40) -> None:
             f"HSET {tag}hash {pairs}",
             f"HSET {tag}fields {pairs}",
             f"HEXPIRE {tag}fields 1000 FIELDS 2 0 {size - 1}",
+            f"SADDEX {tag}dated EX 1000 MEMBERS {2 * size} {pairs}",
+            f"BLESS SET {tag}list NO-EVICT",
+            f"BLESS SET {tag}number NO-EVICT",
             f"EXPIRE {tag}list 2000",
             f"XGROUP CREATE {tag}stream g 0",
             f"XREADGROUP GROUP g c COUNT 2 STREAMS {tag}stream >",
@@ -83,8 +84,10 @@ def contents(cluster: Cluster, members=(2, 5)) -> dict:
     for member in members:
         for key in map(bytes.decode, keyspace_at(cluster, member).databases[0].values):
             assert key not in found
-            whole = {"stream": f"XRANGE {key} - +", "fields": f"HGETALL {key}"}.get(key[3:], f"DUMP {key}")
-            replies = [read(cluster, member, line) for line in (whole, f"OBJECT ENCODING {key}")]
+            whole = {"stream": f"XRANGE {key} - +", "fields": f"HGETALL {key}", "dated": f"SMEMBERS {key}"}
+            lines = whole.get(key[3:], f"DUMP {key}"), f"OBJECT ENCODING {key}"
+            replies = [read(cluster, member, line) for line in lines]
+            replies.append(int(key.encode() in keyspace_at(cluster, member).databases[0].protected.members))
             found[key] = encode(replies, resp3=False), read(cluster, member, f"TTL {key}") > 0
     return found
 
@@ -95,6 +98,8 @@ def check_ended(cluster: Cluster) -> None:
         replica = cluster.replicas[first]
         table, keyspace = replica.groups.table, keyspace_at(cluster, first)
         assert (table.move, table.given, table.arrival, len(keyspace.hidden.values)) == (None, None, None, 0)
+        assert not keyspace.hidden.protected
+        assert all(key in keyspace.databases[0].values for key in keyspace.databases[0].protected.members)
         assert all(table.owner_of(0).group_of(key) == table.number for key in keyspace.databases[0].values)
         for other in others:
             assert cluster.replicas[other].machine.state_hash() == replica.machine.state_hash()
@@ -143,7 +148,7 @@ def test_all_types_move_and_come_back(groups, move, members, limits) -> None:
         check_ended(groups)
         assert contents(groups) == before
         assert bool(contents(groups, [5])) == (line == move)
-    assert not groups.replicas[5].groups.table.owner_of(0).is_spread
+    assert not groups.replicas[5].groups.table.owner_of(0).is_sharded
 
 
 @pytest.mark.long
@@ -169,6 +174,7 @@ def test_times_follow_the_running_time_of_the_target(groups, ahead_ms) -> None:
     groups.advance(3000)
     assert client.ask(WHOLE) == OK
     assert client.ask("TTL {a}string") == client.ask("HTTL {a}fields FIELDS 1 39")[0] == 997
+    assert client.ask("STTL {a}dated MEMBERS 1 m39") == [997]
     assert 3000 <= client.ask("XPENDING {a}stream g - + 1")[0][2] < 3500
     assert client.ask("HPEXPIRE {a}fields 10 FIELDS 1 5") == [1]
     groups.advance(100)

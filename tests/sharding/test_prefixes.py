@@ -1,7 +1,5 @@
 """Prefix placement. Each of the groups 1 to 3 has one member, with the group's number."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.archive.replay import NEVER

@@ -1,13 +1,10 @@
 """Clients of Redis Cluster with several groups. Members 1 to 3 are group 1, and 4 to 6 group 2."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.client.protocol import hello
-from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.keys import SLOTS, hash_slot, tag_of
 from raftkv.commands.replies import OK, Error
-from raftkv.frontend.handlers.cluster_scan import tag_of
 from raftkv.frontend.transaction import QUEUED
 from tests.frontend.test_commands_cluster import fields
 from tests.support.cluster import Client, Cluster

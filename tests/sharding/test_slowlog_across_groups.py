@@ -1,7 +1,5 @@
 """A command for another shard is in one SLOWLOG, that of its client's member, and is counted once."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
-"""Plain clients of a spread database. Members 1 to 3 are group 1, and 4 to 6 group 2, which has the upper half of the
+"""Plain clients of a sharded database. Members 1 to 3 are group 1, and 4 to 6 group 2, which has the upper half of the
 slots of database 0. Keys with {b} are in group 1 and those with {a} in group 2; {c} and {d} are other slots of them."""
-
-from __future__ import annotations
 
 import re
 from itertools import cycle, islice, pairwise
@@ -52,6 +50,16 @@ def test_each_key_is_in_the_group_of_its_slot(spread) -> None:
         assert client.pipeline("EXISTS a {a}x", "OBJECT ENCODING a", "OBJECT ENCODING b") == [2, b"int", b"int"]
         assert client.pipeline("DIRTYGET a", "DIRTYGET b") == [b"%d" % count] * 2
     assert (spread.keys_at(3, 0), spread.keys_at(6, 0)) == ([b"b"], [b"a", b"{a}x"])
+
+
+def test_bless_scan_finds_the_protected_keys_of_all_groups(spread) -> None:
+    client, cursor, found = spread.connect(at=5), None, []
+    fill(client)
+    assert client.pipeline(*(f"BLESS SET {key.decode()} NO-EVICT" for key in KEYS[:30])) == [1] * 30
+    while cursor != b"0":
+        cursor, keys = client.ask(f"BLESS SCAN {int(cursor or 0)} NO-EVICT COUNT 3")
+        found += keys
+    assert sorted(found) == sorted(KEYS[:30])
 
 
 def test_commands_without_keys_get_their_usual_replies(spread) -> None:

@@ -1,7 +1,5 @@
 """Runs in which the test decides everything: there are no random faults, and elections happen only on request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ a kind of run in which the bug is likely to matter, and names the rules that it 
 report one of these rules as broken.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
@@ -17,7 +15,8 @@ import pytest
 
 from raftkv.commands.command import READ
 from raftkv.commands.replies import OK, Error, Reply
-from raftkv.machine.interface import Context, Origin, StateMachine
+from raftkv.machine.batch import Origin
+from raftkv.machine.interface import Context, StateMachine
 from raftkv.raft import election, reads, replication
 from raftkv.raft import membership as membership_module
 from raftkv.raft.log import Log
@@ -34,6 +33,7 @@ from raftkv.redis.engine.watches import Watches, WatchTable
 from raftkv.redis.machine import RedisMachine
 from raftkv.replica import log_time, state
 from raftkv.replica.applier import Applier
+from raftkv.replica.expiry_entries import ExpiryEntries
 from raftkv.replica.forwarding.forwarder import Forwarder
 from raftkv.replica.forwarding.leader_sync import LeaderSyncReceiver, LeaderSyncSender
 from raftkv.replica.forwarding.remote_replies import RemoteResponder
@@ -427,7 +427,7 @@ def repeats_forwarded_writes(patch: pytest.MonkeyPatch) -> None:
     def hasty(self: Replica, peer: int) -> None:
         on_link_down(self, peer)
         lost = [number for number, each in self._router.forwarder.in_flight.items() if each.leader_id == peer]
-        self.group.pending.requeue(
+        self.replica_context.pending.requeue(
             [request for at in lost for request in self._router.forwarder.in_flight.pop(at).requests]
         )
 
@@ -455,7 +455,7 @@ def takes_lost_leadership_for_lost_writes(patch: pytest.MonkeyPatch) -> None:
         if self.node.role is not Role.LEADER:
             for proposal in self._proposer.proposals.waiting:
                 requests, proposal.requests = proposal.requests, []
-                self.group.pending.requeue(requests)
+                self.replica_context.pending.requeue(requests)
 
     patch.setattr(Replica, "on_tick", hasty)
 
@@ -490,7 +490,7 @@ def expires_by_the_wall_clock(patch: pytest.MonkeyPatch) -> None:
 
     def dated(self: HealthExchange, now_ms: int, date_ms: int) -> None:
         on_date(self, now_ms, date_ms)
-        self.group.state.time._bound.ahead_ms = date_ms - now_ms
+        self.replica_context.state.time._bound.ahead_ms = date_ms - now_ms
 
     patch.setattr(HealthExchange, "on_date", dated)
     patch.setattr(LogTime, "on_told", lambda self, term, sampled_ms, time_ms: None)
@@ -756,8 +756,8 @@ def takes_with_the_members_of_the_logs_end(patch: pytest.MonkeyPatch) -> None:
     work = Snapshots.work
 
     def newest(self: Snapshots) -> bool:
-        state = self.group.state
-        applied, state.membership = state.membership, self.group.node.membership
+        state = self.replica_context.state
+        applied, state.membership = state.membership, self.replica_context.node.membership
         try:
             return work(self)
         finally:
@@ -770,7 +770,7 @@ def takes_skipped_writes_for_lost(patch: pytest.MonkeyPatch) -> None:
     """A received snapshot may contain pending writes of this member. The bug repeats these writes."""
 
     def hasty(self: Proposer) -> None:
-        self.group.pending.requeue(self.proposals.on_skipped(self.group.state.applied))
+        self.replica_context.pending.requeue(self.proposals.on_skipped(self.replica_context.state.applied))
 
     patch.setattr(Proposer, "on_restored", hasty)
 
@@ -944,14 +944,14 @@ def answers_questions_before_its_first_commit(patch: pytest.MonkeyPatch) -> None
 
     def hasty(self: Router) -> None:
         route(self)
-        group, node = self.group, self.group.node
-        if node.leader_id in group.links.connected and not self._sync_receiver.is_current:
-            waiting = group.pending.reads.take_all()
-            group.pending.reads.add_all(each for each in waiting if each.commands)
+        replica_context, node = self.replica_context, self.replica_context.node
+        if node.leader_id in replica_context.links.connected and not self._sync_receiver.is_current:
+            waiting = replica_context.pending.reads.take_all()
+            replica_context.pending.reads.add_all(each for each in waiting if each.commands)
             questions = [each for each in waiting if each.kind is READ and not each.commands]
             to = (node.leader_id, LeaderSync(node.term, 0, 0), node.now_ms, 1)
             for message in self.forwarder.forward(questions, *to, wants_replies=True, has_data=True):
-                group.links.send(node.leader_id, message)
+                replica_context.links.send(node.leader_id, message)
 
     patch.setattr(Router, "route", hasty)
     patch.setattr(Node, "commit_bound", property(lambda self: self.log.commit))
@@ -1014,8 +1014,8 @@ def takes_every_read_for_one_with_keys(patch: pytest.MonkeyPatch) -> None:
 
 def is_content_with_any_entry_in_flight(patch: pytest.MonkeyPatch) -> None:
     """A read waits for an entry in flight, although the time of this entry is before the deadline of its key."""
-    index_after = Proposer.index_after
-    patch.setattr(Proposer, "index_after", lambda self, deadline_ms: index_after(self, 0))
+    index_after = ExpiryEntries.index_after
+    patch.setattr(ExpiryEntries, "index_after", lambda self, deadline_ms: index_after(self, 0))
 
 
 def tells_the_asker_no_time(patch: pytest.MonkeyPatch) -> None:

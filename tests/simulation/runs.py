@@ -1,7 +1,5 @@
 """Runs that several tests use."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from tests.simulator.simulation import run

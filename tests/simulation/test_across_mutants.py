@@ -1,8 +1,6 @@
 """A bug for each rule of locks and unbatched transactions: (the function, its text, the wrong text, the run that must
 find it)."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest
@@ -46,19 +44,19 @@ FENCE = directed.test_a_decision_that_comes_after_resolve_is_refused
 
 MUTANTS = {
     # ---- locks
-    "locks stop no write": (Locking._is_blocked, "keyspace.locks, self._coming", "[self._coming]", WRITE),
+    "locks stop no write": (Locking._is_blocked, "keyspace.locks, self._pending_locks", "[self._pending_locks]", WRITE),
     "locks stop no flush": (used_keys.CommandKeys._add_all, "each.slots = [*range(WHOLE_SLOT + 1)]", "pass", FLUSH),
     "locks stop no script": (Locks.overlap, "if not used.slots:", "if True:", SCRIPT),
     "locks in flight do not count": (
         Locking._is_blocked,
-        "keyspace.locks, self._coming",
+        "keyspace.locks, self._pending_locks",
         "[keyspace.locks]",
         IN_FLIGHT,
     ),
     "a lock is in flight only until the entry before": (
         Locking._drop_applied,
-        "(last_index, self._let_in",
-        "(last_index - 1, self._let_in",
+        "(last_index, self._admitted",
+        "(last_index - 1, self._admitted",
         IN_FLIGHT,
     ),
     "locks stop no read": (Locking.hold_back_reads, "not keyspace_of(self._state).write_locks", "True", READ),
@@ -106,7 +104,7 @@ MUTANTS = {
     # ---- watched keys
     "watched keys are not checked": (
         unbatched._refusal,
-        "not transactions.are_unchanged(keyspace, branch.watched)",
+        "transactions.failure_of(keyspace, branch.watched) is not None",
         "False",
         directed.test_watched_keys_are_checked_in_each_group,
     ),
@@ -123,7 +121,7 @@ MUTANTS = {
     ),
     "LASTCHANGE sees no lock": (
         last_change.last_change,
-        "keyspace.write_locks.overlap(KeySet(db.number, keys), keyspace.spread)",
+        "keyspace.write_locks.overlap(KeySet(db.number, keys), keyspace.sharded)",
         "False",
         directed.test_a_read_notices_a_lock,
     ),

@@ -1,8 +1,6 @@
 """Members with `node.id = "auto"` lose their disks at random moments, among all other faults. Each rule of
 `raftkv/datadir/auto_id.py` has a mutant."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The check of the bank's history, with histories that are written by hand."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind

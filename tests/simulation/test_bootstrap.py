@@ -1,7 +1,5 @@
 """The first election waits for all first members, so that no empty cluster takes the place of data."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

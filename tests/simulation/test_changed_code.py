@@ -1,6 +1,7 @@
 """Members restart with edited user code, during the usual faults.
 
 The machine is a register that also sums up fees. Clients do not see the fees, so their history stays linearizable.
+The data format is 12, in which each member executes the writes.
 """
 
 from functools import partial
@@ -103,6 +104,7 @@ class Restarts(Observer):
         self.simulation = Simulation(scenario_of(seed), lambda: self.random.choice((Original, Refactored))())
         self.simulation.groups[1].observers.append(self)
         for member in self.simulation.members.values():
+            member.data_format = 12
             member.start = partial(self.start, member, member.start)
 
     def start(self, member, start):
@@ -121,7 +123,7 @@ class Restarts(Observer):
             store=member.disk.reopen(),
             snapshots=member.snapshots,
             digests=member.digests,
-            settings=self.simulation.scenario.replica,
+            settings=replace(self.simulation.scenario.replica, data_format=12),
             random=self.random,
             now_ms=0,
         )
@@ -170,6 +172,7 @@ class MixedCode(Observer):
         observers[:] = [*(each for each in observers if not isinstance(each, StateMachineSafety)), self]
         self.members = self.simulation.members.values()
         for member in self.members:
+            member.data_format = 12
             member._new_machine = partial(self.new_machine, member)
 
     def new_machine(self, member):
@@ -182,18 +185,18 @@ class MixedCode(Observer):
         self.has_replaced_state |= isinstance(event, KeysChanged)  # by a snapshot, perhaps from the other side
 
     def has_quorum(self):
-        outvoted = [each for each in self.members if each.replica and each.replica.group.is_outvoted]
+        outvoted = [each for each in self.members if each.replica and each.replica.replica_context.is_outvoted]
         return 2 * len(outvoted) < len(self.members)
 
     def after_step(self, member):
         assert self.has_quorum() or self.has_replaced_state, "no quorum remains"
-        if member.replica.group.is_outvoted:
+        if member.replica.replica_context.is_outvoted:
             assert not member.replica.snapshots.is_taking, "a snapshot of wrong data"
 
     def knows_its_state(self, member):
         chains = [each.replica.state.changes.value for each in self.members]
         others = {*chains} - {member.replica.state.changes.value}
-        is_outvoted = member.replica.group.is_outvoted
+        is_outvoted = member.replica.replica_context.is_outvoted
         if any(2 * chains.count(each) > len(chains) for each in others) and not is_outvoted:
             return False
         return bool(member.replica.status().divergence) == bool(others) and not (is_outvoted and member.leads)
@@ -215,7 +218,9 @@ class MixedCode(Observer):
 def outvoted_members_may_not_know_outcomes(monkeypatch):
     usual = _ClientRequest._without_excuse
     monkeypatch.setattr(
-        _ClientRequest, "_without_excuse", lambda self: [] if self._member.replica.group.is_outvoted else usual(self)
+        _ClientRequest,
+        "_without_excuse",
+        lambda self: [] if self._member.replica.replica_context.is_outvoted else usual(self),
     )
 
 

@@ -47,7 +47,7 @@ class CleanStop:
     def stopping(self, member, hands_over):
         """Take the steps of `Incarnation.stop`. Yields while it waits."""
         replica, schedule = member.replica, self.simulation.schedule
-        node, connected = replica.node, replica.group.links.connected
+        node, connected = replica.node, replica.replica_context.links.connected
         replica.snapshots.stop_proposing()
         if hands_over and member.leads and connected:
             node.transfer_leadership()
@@ -107,7 +107,11 @@ def test_no_order_changes_an_applied_write(first_seed):
 MUTANTS = {
     "a follower does not wait for the commit": (may_leave, "return is_settled\n", "return True\n"),
     "a follower takes new entries": (without_new_entries, "log.last_term != message.term", "True"),
-    "a member that lags gets entries": (ChangeRecorder._set_unchecked_until, "= self.group.node.unreadable ", ""),
+    "a member that lags gets entries": (
+        ChangeRecorder._set_unchecked_until,
+        "= self.replica_context.node.unreadable ",
+        "",
+    ),
 }
 
 

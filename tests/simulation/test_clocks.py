@@ -1,7 +1,5 @@
 """Clocks that are wrong for a while. The tests direct the runs themselves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """A bug for each rule of commands on copies and of locks in prefixes, in the form of test_round_mutants.py."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest
@@ -105,8 +103,8 @@ MUTANTS = {
     ),
     "a slow group gets no more time": (
         Sequencer._execute,
-        "self.group, slowest_ms",
-        "self.group",
+        "self.replica_context, slowest_ms",
+        "self.replica_context",
         copies.test_a_group_that_is_always_slow_gets_time_for_its_effects,
     ),
     # ---- blocked clients

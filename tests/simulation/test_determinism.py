@@ -1,7 +1,5 @@
 """The same seed always gives the same run, also in another process with other hash values."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Situations that are set up on purpose, and the replies that clients must get in each of them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind
@@ -153,7 +151,7 @@ def test_a_leader_that_hands_over_and_answers_late_is_asked_only_once() -> None:
 
 def links(member: SimulatedMember) -> set[int]:
     assert member.replica is not None
-    return member.replica.group.links.connected
+    return member.replica.replica_context.links.connected
 
 
 def test_an_expired_key_is_not_returned_and_stays_gone() -> None:

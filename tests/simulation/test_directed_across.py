@@ -4,8 +4,6 @@ A lock is old after 300 ms, and an idle leader notices that a little later. The 
 decisions, so some tests only have to reach their situation. test_across_mutants.py adds bugs.
 """
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

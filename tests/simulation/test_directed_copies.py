@@ -1,7 +1,5 @@
 """Commands on copies, in the cluster of test_directed_rounds.py. test_copy_mutants.py runs these tests with bugs."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.replica.events import ClientServed, WaitLost

@@ -5,8 +5,6 @@ vote for another leader. Then another member becomes leader and gets a write, an
 `BUGS` has a bug for each story that makes member 1 return the old value. Random runs find these bugs too rarely.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -3,8 +3,6 @@
 The relay itself is below the simulator. tests/integration/test_broken_links.py has it.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.failures import USERS_OUTDATED

@@ -3,8 +3,6 @@
 The invariants compare the keys before and after each portion. So many tests only have to reach their situation.
 """
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import msgspec
@@ -362,7 +360,7 @@ def test_a_group_with_a_slot_is_not_removed() -> None:
     assert says(ask(simulation, 1, 0, groups_command(RemoveGroup(2))), "ERR group 2 has keys")
 
 
-# ---- spread databases
+# ---- sharded databases
 
 
 @pytest.mark.long

@@ -3,8 +3,6 @@
 test_copy_mutants.py runs these tests with bugs.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.slots import ALL_SLOTS

@@ -3,8 +3,6 @@
 Member 1 is the sequencer. It waits 240 ms for a vote. A lock is old after 300 ms, and a group is down after 600 ms.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind

@@ -1,7 +1,5 @@
 """Snapshots in situations that are set up on purpose."""
 
-from __future__ import annotations
-
 import errno
 
 import msgspec
@@ -143,7 +141,7 @@ def test_the_log_keeps_these_entries_until_the_receiver_has_them(monkeypatch: py
     leader, away, _ = fall_behind(simulation)
     away.disk.slow_factor = 50
     installed = []
-    monkeypatch.setattr(Proposer, "on_restored", lambda self: installed.append(self.group.state.applied))
+    monkeypatch.setattr(Proposer, "on_restored", lambda self: installed.append(self.replica_context.state.applied))
     while not installed:
         simulation.ask_until_done(leader, Kind.WRITE, OTHER, 1000)
     assert len(leader.log) > installed[0] + 30

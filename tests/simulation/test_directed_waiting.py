@@ -1,13 +1,11 @@
 """Waiting clients in situations that are set up on purpose: who is served, in which order, and at what cost."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import NO_LEADER, OUTCOME_UNKNOWN
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch
 from raftkv.raft.messages import Entry
 from raftkv.raft.settings import RaftSettings
 from raftkv.replica.events import ClientServed, Event, WaitEnded, WaitLost

@@ -1,7 +1,5 @@
 """Members that are far apart, by the simulator's clock; and reads while keys expire."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from statistics import median

@@ -1,8 +1,6 @@
 """Effects of a state machine, while members crash and leaders change. A durable effect of a committed entry is
 executed at least once, any other effect at most once."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

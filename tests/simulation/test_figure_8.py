@@ -1,8 +1,6 @@
 """Figure 8 of the Raft paper, played by whole members. It shows why a leader must not commit entries of older terms by
 counting members."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

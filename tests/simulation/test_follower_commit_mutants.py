@@ -1,7 +1,5 @@
 """A bug for each rule of follower commit: (the function, its text, the wrong text, the test that must find it)."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest
@@ -84,20 +82,20 @@ MUTANTS = {
     ),
     "refused writes": (
         MAY_ANNOUNCE,
-        "group.admission.may_refuse",
+        "replica_context.admission.may_refuse",
         "False",
         directed.test_no_announcement_while_memory_is_full,
     ),
     "a slow disk": (
         MAY_ANNOUNCE,
-        "self._slow_disks.isdisjoint(group.node.awaiting_commit)",
+        "self._slow_disks.isdisjoint(replica_context.node.awaiting_commit)",
         "True",
         partial(SLOW_DISK, 3),
     ),
     "a disk stays slow": (Announcer.on_forward, "self._slow_disks.discard(member)", "pass", partial(SLOW_DISK, 2)),
     "a lagging member": (
         MAY_ANNOUNCE,
-        "not group.lagging",
+        "not replica_context.lagging",
         "True",
         directed.test_reads_go_on_with_one_disk_hung_and_one_member_down,
     ),
@@ -253,7 +251,7 @@ MUTANTS = {
     ),
     "a follower's read ignores them": (
         LeaderReads.without_round,
-        "self._group.lacks_announced",
+        "self._replica_context.lacks_announced",
         "False",
         directed.test_an_announced_key_expires_at_a_busy_leader,
     ),
@@ -308,7 +306,7 @@ MUTANTS = {
     ),
     "a waiting client's key is checked once": (
         WaitingQueue._add,
-        "self.group.lacks_announced",
+        "self.replica_context.lacks_announced",
         "False",
         partial(commands.test_a_blocking_pop_sees_the_wrong_type, 3),
     ),

@@ -1,8 +1,6 @@
 """A bug for each rule between groups, as in mutants.py. Either a random run must find it, or a directed one.
 test_move_mutants.py has most of those for moves."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 
@@ -68,7 +66,12 @@ def with_aimed_faults(seed: int) -> Scenario:
 
 
 def followers_keep_no_outcomes(patch) -> None:
-    wrap(patch, Outcomes, "on_entry", lambda f, self, *given: self.group.node.role is Role.LEADER and f(self, *given))
+    wrap(
+        patch,
+        Outcomes,
+        "on_entry",
+        lambda f, self, *given: self.replica_context.node.role is Role.LEADER and f(self, *given),
+    )
 
 
 def syncs_before_its_newest_entry_is_applied(patch) -> None:
@@ -92,7 +95,9 @@ def ignores_kept_after(patch) -> None:
 
 
 def drops_outcomes_before_they_are_received(patch) -> None:
-    wrap(patch, Outcomes, "_on_received", lambda f, self, member, _: f(self, member, self.group.state.applied))
+    wrap(
+        patch, Outcomes, "_on_received", lambda f, self, member, _: f(self, member, self.replica_context.state.applied)
+    )
 
 
 def accepts_a_leader_sync_of_a_lower_term(patch) -> None:
@@ -111,7 +116,7 @@ def says_forgotten_before_the_entry(patch) -> None:
 
 
 def serves_a_silent_foreign_member(patch) -> None:
-    wrap(patch, WaitingQueue, "_is_heard", lambda f, self, at: at in self.group.links.foreign or f(self, at))
+    wrap(patch, WaitingQueue, "_is_heard", lambda f, self, at: at in self.replica_context.links.foreign or f(self, at))
 
 
 # ---- the owner's check, and moves
@@ -131,9 +136,9 @@ def checks_no_reads(patch) -> None:
 
 def checks_no_waiting_clients(patch) -> None:
     def on_report(original, self, *given):
-        check, self.group.owner_check = self.group.owner_check, None
+        check, self.replica_context.owner_check = self.replica_context.owner_check, None
         original(self, *given)
-        self.group.owner_check = check
+        self.replica_context.owner_check = check
 
     wrap(patch, WaitingQueue, "_on_report", on_report)
 
@@ -157,10 +162,10 @@ def has_no_barrier_after_give(patch) -> None:
     """Writes do not wait for the barrier. It still keeps the leader from proposing `Give` again and again."""
 
     def poll(original, self):
-        barrier_index, self.group.barrier_index = self.group.barrier_index, 0
-        if self.group.may_propose and self.group.pending.writes.clients:
+        barrier_index, self.replica_context.barrier_index = self.replica_context.barrier_index, 0
+        if self.replica_context.may_propose and self.replica_context.pending.writes.clients:
             self.propose()
-        self.group.barrier_index = barrier_index
+        self.replica_context.barrier_index = barrier_index
         return original(self) or True
 
     wrap(patch, Proposer, "poll", poll)
@@ -214,7 +219,9 @@ def checks_no_rights_for_later_parts(patch) -> None:
 
 def lets_old_users_through(patch) -> None:
     def on_known(original, self, sender, message):
-        original(self, sender, replace(message, index=1 << 60) if sender in self.group.links.foreign else message)
+        original(
+            self, sender, replace(message, index=1 << 60) if sender in self.replica_context.links.foreign else message
+        )
 
     wrap(patch, UserChanges, "_on_known", on_known)
 

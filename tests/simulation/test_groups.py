@@ -1,7 +1,5 @@
 """Random runs with several groups, and what further groups cost in messages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import product
 

@@ -1,8 +1,6 @@
 """The checker for linearizability: small histories with known answers, and a comparison with a simple checker that
 tries every order."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """Members start again without their data, one after the other, while others crash and links break."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.raft.state import RaftState

@@ -1,13 +1,11 @@
-"""A bug for each rule of moves and of spread databases: (the function, its text, the wrong text, the run that must find
-it)."""
-
-from __future__ import annotations
+"""A bug for each rule of moves and of sharded databases: (the function, its text, the wrong text, the run that must
+find it)."""
 
 import pytest
 
 from raftkv.redis import snapshot
 from raftkv.redis.engine.database import Database
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.expiring import Expiring
 from raftkv.redis.types.stream import codec as stream_codec
 from raftkv.sharding import apply as group_changes
 from raftkv.sharding import merging
@@ -103,14 +101,14 @@ MUTANTS = {
     "a new key of a later portion is forgotten": (Portions.sort_changes, "slot in self._wanted", "False", CHANGES),
     "Give follows entries in flight": (
         Mover._settle,
-        "group.state.applied < group.node.log.last_index",
+        "replica_context.state.applied < replica_context.node.log.last_index",
         "False",
         CHANGES,
     ),
     "Give does not wait for overdue keys": (
         Mover._settle,
-        "self._database.overdue or ",
-        "",
+        "self._database.overdue\n",
+        "False\n",
         moves.test_keys_that_have_expired_but_are_not_removed_yet_stay_gone,
     ),
     "the last round is not sent": (Mover._hand_over, "given.changed", "[]", LAST_ROUND),
@@ -166,11 +164,11 @@ MUTANTS = {
     "deleted keys stay in the copy": (chunks.unpack, "chunk.gone", "()", CHANGES),
     "a part replaces those before": (chunks.unpack, "if part.at:", "if False:", ALL_TYPES),
     "keys keep the source's time": (chunks.unpack, "later(part.deadline_ms, shift_ms)", "part.deadline_ms", ALL_TYPES),
-    "fields keep the source's time": (ExpiringHash.shift_times, "(each, shift_ms)", "(each, 0)", ALL_TYPES),
+    "fields keep the source's time": (Expiring.shift_times, "(each, shift_ms)", "(each, 0)", ALL_TYPES),
     "streams keep the source's time": (stream_codec._add_records, "names, shift_ms)", "names, 0)", ALL_TYPES),
     "strings keep the source's time": (chunks.unpack, "later(each, shift_ms)", "each", ALL_TYPES),
     "keys end a little early": (chunks.unpack, "time_ms - chunk.time_ms", "time_ms - chunk.time_ms - 50", ALL_TYPES),
-    "fields of later parts never end": (ExpiringHash.add_chunk, "chunk.deadlines.items()", "()", ALL_TYPES),
+    "fields of later parts never end": (Expiring.add_chunk, "chunk.deadlines.items()", "()", ALL_TYPES),
     # ---- routing by slots
     "the owner takes any slot of its databases": (
         Placement.is_for,
@@ -196,11 +194,16 @@ MUTANTS = {
         "commands, databases = [[b'GET', b''] for _ in queued[0]], queued[1]",
         moves.test_a_transaction_goes_to_the_group_of_its_slot,
     ),
-    "the owner takes any share": (Placement.is_for, "share == self.share_of(group, request)", "True", ALL_KEYS),
+    "the owner takes any share": (
+        Placement.is_for,
+        "slots_digest == self.slots_digest_for(group, request)",
+        "True",
+        ALL_KEYS,
+    ),
     "a reply counts for any share": (
-        Placement.share,
-        "share_digest(owners, group)",
-        "share_digest([], group)",
+        Placement.slots_digest,
+        "slots_digest_of(owners, group)",
+        "slots_digest_of([], group)",
         moves.test_flushall_misses_no_key,
     ),
     "SCAN goes on with the highest cursor": (merging._joined_pages, "cursor = min(", "cursor = max(", ALL_KEYS),

@@ -1,7 +1,5 @@
 """Bugs are put back on purpose, and the simulator must find each within a fixed set of seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.mutants import MUTANTS, Kind, Mutant, by_lease, losing_data_far_apart

@@ -1,8 +1,6 @@
 """Situations that one seed in thousands reaches. Any change of the messages takes a seed's case away, so these tests
 set it up themselves."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.command import Kind

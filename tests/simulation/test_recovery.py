@@ -1,7 +1,5 @@
 """After the faults, the simulator waits for a slow recovery, but not for a livelock."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Runs in which replaced processes return, and a bug for each rule of `raft/directories.py`."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest
@@ -9,13 +7,12 @@ import pytest
 from raftkv.raft import directories, election, reads, replication
 from raftkv.raft.node import Node
 from raftkv.raft.state import RaftState
-from raftkv.replica.system.formats import FORMAT_0_16
 from tests.raft import test_directories as core
 from tests.simulation.text_mutants import put_back
 from tests.simulator.failure import SimulationFailed
 from tests.simulator.member import SimulatedMember
-from tests.simulator.scenario import REPLACEMENT_SEEDS, Scenario
-from tests.simulator.simulation import Simulation, run
+from tests.simulator.scenario import REPLACEMENT_SEEDS
+from tests.simulator.simulation import run
 
 SEEDS = [seed for seed in REPLACEMENT_SEEDS[:16] if seed % 2 == 0]
 """The even seeds have one group."""
@@ -74,32 +71,23 @@ def test_a_directed_test_finds_the_bug(name, monkeypatch):
         test()
 
 
-@pytest.mark.slow
-def test_no_token_is_listed_while_the_upgrade_is_held():
-    simulation = Simulation(Scenario(has_tokens=True))
-    for member in simulation.members.values():
-        member.data_format = FORMAT_0_16
-    simulation.start()
-    listed = []
-    for holds_upgrade in (True, False):
-        simulation.run_for(2000)
-        for member in simulation.members.values():
-            member.crash()
-            member.data_format, member.holds_upgrade = Scenario().replica.data_format, holds_upgrade
-            member.start()
-        simulation.run_for(3000)
-        listed.append(simulation.observed.committed_memberships[-1].tokens)
-    assert listed == [{}, {1: 1, 2: 2, 3: 3}]
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("groups", "seeds"), [(1, SEEDS), pytest.param(2, REPLACEMENT_SEEDS[:16], marks=pytest.mark.deep)], ids=["1", "2"]
 )
 def test_random_runs_wake_replaced_processes_and_start_old_directories(groups, seeds):
     cases = sum((Counter(run(seed, groups).replacements) for seed in seeds), Counter())
-    assert cases.keys() == {"a replaced process wakes up", "an old directory is started"}
+    assert cases.keys() >= {"a replaced process wakes up", "an old directory is started"}
     assert cases.total() >= len(seeds) // 2
+
+
+@pytest.mark.long
+def test_random_runs_replace_directories_while_voters_change_and_disks_hang():
+    missing = {"the voters change meanwhile", "another disk hangs"}
+    for seed in REPLACEMENT_SEEDS[3:200:4]:
+        if not (missing := missing - run(seed, 1).replacements.keys()):
+            break
+    assert not missing
 
 
 @pytest.mark.long

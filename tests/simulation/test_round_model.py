@@ -5,8 +5,6 @@ at any later time. Group 1 may change its leader, a former leader goes on with i
 for a vote, and a participant may resolve its lock at any time.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

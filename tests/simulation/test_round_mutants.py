@@ -1,8 +1,6 @@
 """A bug for each rule of rounds: (the function, its text, the wrong text, the run that must find it). The rules for
 locks, notes and the fence are shared with unbatched transactions (test_across_mutants.py)."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest
@@ -44,7 +42,7 @@ MUTANTS = {
     # ---- batches and votes
     "a round has one batch": (Sequencer._next_batches, "is_alike and", "False and", HOT),
     "Commit leaves nothing out": (apply._commit, "set(left_out)", "set()", RESOLVED),
-    "watches are not checked": (voting._Voter.refusal_of, "if not transactions", "if False and transactions", ALONE),
+    "watches are not checked": (voting._Voter.refusal_of, "if (failure :=", "if False and (failure :=", ALONE),
     "memory is not checked": (voting.admit_rounds, "if refusals:", "if False:", ALONE),
     "work is not checked": (
         voting._Voter._admission_refusal,
@@ -116,7 +114,7 @@ MUTANTS = {
     "a renamed key expires": (keys.place, "if is_locked", "if False", RENAMED),
     "a lock stops the time of all keys": (
         Database.time_of,
-        "locks.overlap(KeySet(self.number, [key]), self.keyspace.spread)",
+        "locks.overlap(KeySet(self.number, [key]), self.keyspace.sharded)",
         "True",
         OTHER_KEYS,
     ),

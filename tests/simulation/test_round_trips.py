@@ -1,7 +1,5 @@
 """How many round trips a lone client needs at a follower, with members that are 40 ms apart."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

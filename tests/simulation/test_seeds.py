@@ -1,7 +1,5 @@
 """A fixed set of seeds. `make sim-long` runs many others."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

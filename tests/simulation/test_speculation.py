@@ -1,7 +1,5 @@
 """Scripts and WATCHes without a log entry are linearizable (tests/simulator/speculating_clients.py)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 
@@ -18,7 +16,7 @@ SCENARIOS = [with_stale_leaders, by_lease, with_transactions, with_failovers]
 
 MUTANTS = {
     "no read round": (SpeculativeReads._answer, "pending.reads.add(", "held._on_read_index() and ("),
-    "a round of another term": (_HeldReplies._on_read_index, "self._group.node.term == self._term", "True"),
+    "a round of another term": (_HeldReplies._on_read_index, "self._replica_context.node.term == self._term", "True"),
     "the attempt writes": (Runner.run, "script.may_write and not is_read", "script.may_write"),
     "a stamp from the future": (KeyspaceWatches.watch_as_read, "version + 1", "version + 2"),
 }

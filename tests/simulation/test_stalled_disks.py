@@ -60,8 +60,8 @@ def test_a_leader_serves_before_and_after_it_hands_over():
     "bug",
     [
         (DiskRoom.on_tick, "node.awaited_write_age_ms", "0"),
-        (Router.on_tick, "not self.group.gets_entries", "False"),
-        (RemoteResponder.name, "self._group.keeps_up(self.member)", "True"),
+        (Router.on_tick, "not self.replica_context.gets_entries", "False"),
+        (RemoteResponder.name, "self._replica_context.keeps_up(self.member)", "True"),
     ],
     ids=["new requests", "waiting reads", "writes in flight"],
 )

@@ -43,7 +43,7 @@ BUGS = {
     "PUBLISH overtakes a script at its own member": (DISORDER, Publishing._preceding, "if index else", "if False else"),
     "PUBLISH overtakes a notification": (DISORDER, Broadcast.publish, "if order.has_notifications", "if False"),
     "a script overtakes the leader's PUBLISH": (DISORDER, Proposer._published_before, "else own", "else None"),
-    "a script overtakes a follower's PUBLISH": (DISORDER, Router.route, "if position and", "if False and"),
+    "a script overtakes a follower's PUBLISH": (DISORDER, Router._forward, "if position and", "if False and"),
     "every new link is a gap": (
         {"no needless dismissal"},
         Broadcast._first_frames,

@@ -1,8 +1,6 @@
 """Transactions with watched keys, while members crash and leaders change. The rules are in
 tests/simulator/transaction_clients.py. mutants.py has bugs that prove the rules."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulation.mutants import with_transactions

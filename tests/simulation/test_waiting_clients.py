@@ -1,8 +1,6 @@
 """Clients that wait for jobs, while links break and leaders change. tests/simulator/waiting_clients.py has the
 rules, and mutants.py has the bugs that prove them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Bugs that prove the checks of the simulator's workloads. Random runs with one workload must find each by its rule."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -47,7 +45,7 @@ class Bug(NamedTuple):
     wrong: str
 
 
-LATE_SNAPSHOT = MomentSnapshots.plan, "ask_ms = ", "moment_us += 20_000 * group.settings.group; ask_ms = "
+LATE_SNAPSHOT = MomentSnapshots.plan, "ask_ms = ", "moment_us += 20_000 * replica_context.settings.group; ask_ms = "
 
 BUGS = {
     "locked keys expire": Bug("ttls", "no expiry in a transaction", Database.time_of, "return time_ms", "break"),
@@ -128,13 +126,16 @@ BUGS = {
         "publishers", "subscriber counts", Groups.prepared_commands, "return found", "return []"
     ),
     "shards vote without checking watches": Bug(
-        "eviction", "watched keys", voting._Voter.refusal_of, "if not transactions.are", "if False and transactions.are"
+        "eviction", "watched keys", voting._Voter.refusal_of, "if (failure :=", "if False and (failure :="
     ),
     "any lost shard stops all transactions": Bug(
         "outage", "healthy shards work", Batches._with_leaders, "if group in request.of_group]", "]"
     ),
     "eviction ignores a late PERSIST": Bug(
         "eviction", "only volatile keys", eviction.evict, "not evicted.only_expiring or key in database.expires", "True"
+    ),
+    "eviction ignores a late BLESS": Bug(
+        "eviction", "only volatile keys", eviction.evict, "key in database.protected.members or", ""
     ),
     "a leader tells no other shard of changed keys": Bug(
         "tracking", "no stale cache", ForeignUpdates.on_entry, "context.changed and self._watching", "False"

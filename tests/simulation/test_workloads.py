@@ -1,7 +1,5 @@
 """Random runs with several groups and all features. `make sim-long` runs many other seeds."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

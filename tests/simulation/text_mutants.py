@@ -1,7 +1,5 @@
 """Bugs that are a change of one function's text. Many rules are only one line in a longer function."""
 
-from __future__ import annotations
-
 import inspect
 import textwrap
 
@@ -9,8 +7,10 @@ import textwrap
 def wrong_code(function, right: str, wrong: str):
     text = textwrap.dedent(inspect.getsource(function)).removeprefix("@property\n")
     assert text.count(right) == 1, f"{function.__qualname__} has changed: adapt the bug that replaces {right!r}"
-    names = {}
-    exec(compile(text.replace(right, wrong), "a bug", "exec"), function.__globals__, names)
+    text, names = text.replace(right, wrong), {}
+    if function.__closure__:  # `super()` needs a class around it
+        text = f"class Around:\n{textwrap.indent(text, '    ')}\n{function.__name__} = Around.{function.__name__}"
+    exec(compile(text, "a bug", "exec"), function.__globals__, names)
     return names[function.__name__].__code__
 
 

@@ -5,8 +5,6 @@ It prints a summary, and an explanation for each seed that failed. The last even
 file of ``--trace``, or to the terminal when only one seed is run. The exit code is 1 when a rule was broken.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from pathlib import Path

@@ -5,8 +5,6 @@ the steps of `runtime/joining/auto_joining.py`, and by the real rules of `datadi
 then show that no write is lost, and that no second cluster begins. At the end, each address must have one voter again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random

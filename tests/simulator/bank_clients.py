@@ -11,8 +11,6 @@ Some faults are aimed at the steps of transactions across groups: at the leader 
 has the client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial

@@ -9,8 +9,6 @@ balance. So the journals tell in the end which writes took effect, and in which 
                      seen a value comes after the write of this value, and before the next write.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence

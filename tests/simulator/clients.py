@@ -9,8 +9,6 @@ all writes in their order, and also lost and repeated ones. The first letter of 
   t   is set with a time to live
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random

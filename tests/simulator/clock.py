@@ -4,8 +4,6 @@ The monotonic clock and the wall clock both run slightly too fast or too slow. T
 back, by up to a year.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

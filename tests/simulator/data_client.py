@@ -6,8 +6,6 @@ The client also looks at the whole database, and sometimes flushes it:
   all keys           KEYS and DBSIZE see each key once, and SCAN at least once. None of them sees a flushed key.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

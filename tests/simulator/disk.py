@@ -12,8 +12,6 @@ The disk also remembers everything that was ever durable, because the invariant 
 `entries` always begins at index 1, even when the member's log has been compacted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random

@@ -1,8 +1,6 @@
 """Records the events of a run. Two runs with equal digests did exactly the same. The last few thousand events are kept
 as text, to explain a failure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from typing import Any

@@ -1,7 +1,5 @@
 """The error of a run that has broken a rule."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 

@@ -3,10 +3,8 @@
 Several faults can be active at once. `end_all` ends all of them and repairs everything.
 """
 
-from __future__ import annotations
-
 import errno
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 
@@ -305,6 +303,14 @@ class Faults:
         if action != b"REMOVE" or len(self._voters()) > 2:
             self._ask(argv)
 
+    def change_further_members(self) -> None:
+        """Ask for a change that leaves three founders as voters. With fewer, a lost directory would need a recovery."""
+        member_id = self._random.choice(sorted(self._members.keys() - self._observed.founders.voters[:3]))
+        if member_id in self._voters():
+            self._ask([b"RAFT.NODE", self._random.choice((*[b"DEMOTE"] * 7, b"REMOVE")), b"%d" % member_id])
+        else:
+            self._ask([b"RAFT.NODE", b"ADD", b"%d" % member_id, b"member%d:1" % member_id])
+
     def _voters(self) -> tuple[int, ...]:
         leader = self._leader().replica
         return () if leader is None else leader.node.membership.voters
@@ -344,7 +350,7 @@ class Faults:
 
     def empty_if_safe(self, member: SimulatedMember) -> bool:
         """Let this member start again without its data."""
-        if not self._may_lose_data(member):
+        if not self._may_lose_data(member, self._members):
             return False
         self._events.record("lose data", member.id)
         member.lose_data()
@@ -353,15 +359,17 @@ class Faults:
 
     def replace_process(self) -> None:
         member = self._leader() if self._random.random() < 0.3 else self._any()
-        if self._may_lose_data(member) and self._replacements.may_replace(member):
+        if self._replacements.may_replace(member) and self._may_lose_data(member, self._replacements.voters):
             self._events.record("replace", member.id)
+            if "change_further_members" in self._scenario.faults:
+                self.start_one_of({"change_further_members": 2, "hang_disk": 1})
             self._replacements.replace(member, self.strike)
 
-    def _may_lose_data(self, member: SimulatedMember) -> bool:
-        """Whether all others have their data. A new cluster is spared: nobody can tell yet who was there before
+    def _may_lose_data(self, member: SimulatedMember, voters: Collection[int]) -> bool:
+        """Whether all other `voters` have their data. A new cluster is spared: nobody can tell yet who was there before
         (`RaftState.nobody_is_new`)."""
         known = next((entry.index for entry in self._observed.committed if SET_VERSION in entry.data), None)
-        others = [other for other in self._members.values() if other is not member]
+        others = [other for other in self._members.values() if other is not member and other.id in voters]
         return known is not None and all(self._has_data(other, known) for other in others)
 
     def _has_data(self, member: SimulatedMember, index: int) -> bool:

@@ -6,8 +6,6 @@ follower has then committed first, it may crash or lose its data. And the client
 write is answered, with GET or with a script that only reads.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace

@@ -6,18 +6,16 @@ The members of all groups run from the start. Those of a group that is not added
 other groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import filterfalse, islice
 from typing import Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import Kind
 from raftkv.commands.keys import SLOTS, hash_slot
 from raftkv.commands.slots import ALL_SLOTS, SlotRanges
 from raftkv.machine.internal_commands import settings_command, users_command
 from raftkv.raft.membership import Membership
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import AddGroup, BeginMove, RemoveGroup, StopMove, groups_command
 from raftkv.sharding.table import GroupMembers
 from raftkv.storage.interface import Write

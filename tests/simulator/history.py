@@ -9,8 +9,6 @@ ends in one of three ways, which are those of `raftkv.replica.request.Responder`
   not_done  never executed
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
@@ -63,7 +61,8 @@ def outcomes_of(operation: Operation) -> list[Outcome]:
 
 
 def parts_of(operation: Operation) -> Iterator[Operation]:
-    """In a spread database, other clients may come between two commands of a request, unless they have the same key."""
+    """In a sharded database, other clients may come between two commands of a request, unless they have the same
+    key."""
     outcomes = outcomes_of(operation)
     for (_, outcome), run in groupby(range(len(outcomes)), lambda at: (operation.commands[at][1:2], outcomes[at])):
         positions = list(run)

@@ -6,8 +6,6 @@ live may disappear at any moment, and then stays away. So a command can lead fro
 and the check follows all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftkv.commands.failures import REPLY_TOO_LARGE

@@ -16,8 +16,6 @@ or nowhere. These are tried last, because most of them had no effect. Of several
 A state is skipped if the search has reached it with only some of the same unknown operations: that left more choices.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

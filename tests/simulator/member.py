@@ -12,17 +12,16 @@ driver its turn, like a pass of `net/event_loop.py`. Then the member sleeps as l
 The member's clocks run on in all three states.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from random import Random
-from typing import Concatenate, NamedTuple, ParamSpec
+from typing import Concatenate, NamedTuple
 
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error
 from raftkv.errors import LeaseInForce, ProtocolError
@@ -46,7 +45,6 @@ from raftkv.replica.request import INTERNAL, Request, Responder
 from raftkv.replica.system.formats import NEWEST_FORMAT
 from raftkv.runtime.driver import IDLE_TICK_INTERVAL_MS, Driver
 from raftkv.runtime.peers.liveness_thread import HeardLiveness
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.storage.applying import Applying
 from raftkv.storage.digest_log import DigestLog
@@ -130,15 +128,12 @@ class _Owner(NamedTuple):
         """There is no front end."""
 
 
-_Given = ParamSpec("_Given")
-
-
-def _input(
-    handle: Callable[Concatenate[SimulatedMember, ShardedReplica, _Given], None],
-) -> Callable[Concatenate[SimulatedMember, _Given], None]:
+def _input[**Given](
+    handle: Callable[Concatenate[SimulatedMember, ShardedReplica, Given], None],
+) -> Callable[Concatenate[SimulatedMember, Given], None]:
     """Make a method an input. A call puts it into the inbox, and the next step runs it with the replica."""
 
-    def put(member: SimulatedMember, /, *given: _Given.args, **named: _Given.kwargs) -> None:
+    def put(member: SimulatedMember, /, *given: Given.args, **named: Given.kwargs) -> None:
         if (replica := member.replica) is not None:
             inbox = member._submitted if handle.__name__ == "_submit" else member._inbox
             inbox.append(partial(handle, member, replica, *given, **named))

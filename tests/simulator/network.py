@@ -16,8 +16,6 @@ needs links: a leader learns of a follower's restart before it gets that followe
 Frames. With `Scenario.frames`, messages are sent as bytes, which are cut at random places and sometimes damaged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 from typing import Protocol

@@ -9,8 +9,6 @@ executed:
   newest rights      A leader takes no command whose rights were checked by older users than its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

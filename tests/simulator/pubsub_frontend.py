@@ -1,7 +1,5 @@
 """The real Pub/Sub part of the front end (`frontend/parts/pubsub/`), on a simulated member."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, cast
@@ -24,7 +22,7 @@ class _EventLoop:
         return self._member.clock.now_ms()
 
     def call_soon(self, resumable: Any) -> None:
-        self._member.post(resumable.go_on)
+        self._member.post(resumable.resume)
 
     def send_at_end(self, sender: Any) -> None:
         self.sends.append(sender)

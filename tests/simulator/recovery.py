@@ -4,8 +4,6 @@ Only a new high-water mark counts as progress, and each mark has a ceiling. So a
 number of times: endless elections and a snapshot transfer that restarts for ever both run out of it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 

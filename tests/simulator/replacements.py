@@ -5,10 +5,8 @@ It then competes with the new one for each link. No invariant watches it, so wha
 disks. Meanwhile the other members crash, and let it dial first.
 """
 
-from __future__ import annotations
-
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from random import Random
 
 from raftkv.raft.membership import Membership
@@ -29,15 +27,22 @@ class Replacements:
     ) -> None:
         self._observed, self._random, self._network, self._make_member = observed, random, network, make_member
         self._old: SimulatedMember | None = None
+        self._voters_before: Collection[int] = ()
         self.cases: Counter[str] = Counter()
-        """A way in which an old process returns -> how often that has happened."""
+        """A circumstance of a replacement -> how often that has happened."""
+
+    @property
+    def voters(self) -> Collection[int]:
+        return self._observed.committed_memberships[-1].all_voters
 
     def may_replace(self, member: SimulatedMember) -> bool:
         return self._old is None and self._observed.committed_memberships[-1].tokens.get(member.id) == member.token
 
     def replace(self, old: SimulatedMember, strike: Callable[[SimulatedMember], None]) -> None:
         """`strike`: gives another member a fault when the old process returns."""
-        self._old = old
+        self._old, self._voters_before = old, self.voters
+        if any(member.disk.hangs for member in self._observed.members.values() if member is not old):
+            self.cases["another disk hangs"] += 1
         self._random.choice((old.pause, old.crash))()
         new = self._make_member(old.id, old.founders)
         old.give_way_to(new)
@@ -49,10 +54,13 @@ class Replacements:
         schedule, members = self._observed.schedule, self._observed.members
         if old.is_gone:
             return
-        if old.token not in self._observed.committed_memberships[-1].retired:
+        membership = self._observed.committed_memberships[-1]
+        if old.token not in membership.retired and old.id not in membership.removed:
             schedule.after(LOOK_US, self._return_when_retired, old, strike)
             return
         self.cases["a replaced process wakes up" if old.is_up else "an old directory is started"] += 1
+        if self.voters != self._voters_before:
+            self.cases["the voters change meanwhile"] += 1
         old.resume()
         old.start()
         self._network.old_processes[old.id] = old

@@ -5,8 +5,6 @@ Very small limits (one entry in an Append message, an empty cache) are drawn oft
 the code that the usual settings never reach.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec
@@ -367,14 +365,17 @@ def _with_follower_commit(scenario: Scenario) -> Scenario:
 
 
 def _with_replacements(scenario: Scenario) -> Scenario:
-    """Tokens need real links. Runs that change the members replace nobody, because a disk is emptied only with fixed
-    members."""
+    """Tokens need real links. Every other pair of seeds also changes some members, and lets disks hang. Runs that may
+    change any member replace nobody, because fewer than three voters cannot replace a directory."""
     scenario = msgspec.structs.replace(scenario, has_tokens=True, datagrams=False)
-    if "change_members" in scenario.faults:
+    faults, spares = {name: weight for name, weight in scenario.faults.items() if name != "change_members"}, 0
+    if scenario.seed % 4 >= 2:
+        faults, spares = faults | HUNG_DISKS | {"change_further_members": 6}, max(scenario.spares, 1)
+    elif "change_members" in scenario.faults:
         return scenario
-    faults = scenario.faults | {"replace_process": sum(scenario.faults.values()) // 2}
+    faults["replace_process"] = sum(faults.values()) // 2
     duration_ms = max(scenario.duration_ms, 4000)
-    return msgspec.structs.replace(scenario, spares=0, waiting_clients=0, faults=faults, duration_ms=duration_ms)
+    return msgspec.structs.replace(scenario, spares=spares, waiting_clients=0, faults=faults, duration_ms=duration_ms)
 
 
 def _with_groups(scenario: Scenario, groups: int) -> Scenario:

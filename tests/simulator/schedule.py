@@ -4,8 +4,6 @@ Actions run in the order of their times. Actions with equal times run in the ord
 Everything in a simulation happens inside such an action, so a run is one sequence that depends only on its seed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any

@@ -1,13 +1,10 @@
 """Runs the simulation of many seeds, one after the other or on several processors."""
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 from collections.abc import Iterator
 from functools import partial
 
-from raftkv.portable.resources import cpu_count
 from tests.simulator.failure import SimulationFailed
 from tests.simulator.simulation import SimulationReport, run
 
@@ -33,5 +30,5 @@ def run_seeds(seeds: range, jobs: int = 0, groups: int = 0) -> Iterator[Simulati
     if len(seeds) == 1 or jobs == 1:
         yield from map(run_one, seeds)
         return
-    with multiprocessing.get_context("spawn").Pool(jobs or cpu_count(), collect_rarely) as pool:
+    with multiprocessing.get_context("spawn").Pool(jobs or None, collect_rarely) as pool:
         yield from pool.imap(run_one, seeds, chunksize=4)

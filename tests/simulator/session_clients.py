@@ -9,8 +9,6 @@ is answered, and sometimes once more after that. Two rules are checked:
                      the first reply. If a write was applied twice, the checker finds no order that explains it.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import Kind
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.clients import SpecialClients

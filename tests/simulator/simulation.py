@@ -8,8 +8,6 @@
 Each group has its own invariants and faults. Several groups also have invariants and faults in common.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -17,13 +15,13 @@ from random import Random
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import Kind
 from raftkv.errors import RaftkvError
 from raftkv.machine.interface import StateMachine
 from raftkv.machine.register import RegisterMachine
 from raftkv.raft.membership import Membership
 from raftkv.redis.machine import RedisMachine
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import keyspace_of
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.auto_members import AutoMembers
@@ -165,7 +163,7 @@ class Simulation:
 
     def _common_faults(self) -> Faults:
         """Return faults that choose among the members of all groups. Only a group changes its members or disks."""
-        of_one_group = ("change_members", "lose_data", "replace_process", *AUTO_FAULTS)
+        of_one_group = ("change_members", "change_further_members", "lose_data", "replace_process", *AUTO_FAULTS)
         faults = {name: n for name, n in self.scenario.faults.items() if name not in of_one_group}
         scenario = msgspec.structs.replace(self.scenario, faults=faults)
         everybody = ObservedCluster(self.observed.founders, scenario, self.schedule)

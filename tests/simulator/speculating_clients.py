@@ -4,8 +4,6 @@ Their watches are provisional, and they call a script that usually only reads th
 gets each call as a GET or an INCR.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.command import Kind

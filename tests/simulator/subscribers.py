@@ -7,8 +7,6 @@ no needless dismissal  It stays connected unless its member has caught up from a
                          or the run is longer than messages can wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from functools import partial

@@ -1,8 +1,6 @@
 """The links and threads of a simulated process, as its `Driver` sees them (`runtime/driver_protocols.py`). Each start
 of a member makes new ones."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -155,6 +153,9 @@ class SimulatedLivenessThread:
 
     def beat(self, now_ms: int) -> None:
         """A timer of the member sends all liveness heartbeats."""
+
+    def beat_at_once(self, now_ms: int) -> None:
+        """No simulated call stops the liveness thread."""
 
     def take_unreachable(self) -> list[tuple[int, int]]:
         """The network itself breaks a link that stays cut."""

@@ -9,8 +9,6 @@ member. Two rules are checked:
                      another client, two of them set the same number, and no order explains that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

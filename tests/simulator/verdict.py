@@ -9,8 +9,6 @@ simulator knows:
 `Simulation` also waits for a healthy verdict after the faults. Clocks are left out, because no run sets them right.
 """
 
-from __future__ import annotations
-
 from itertools import permutations
 from typing import Final
 
@@ -131,6 +129,7 @@ def _report(member: SimulatedMember) -> MemberReport:
         term=status.term,
         leader=status.leader_id,
         voters=status.membership.voters,
+        uncounted=status.uncounted,
         peers=tuple(ListedPeer(peer, connected=member.is_linked_to(peer)) for peer in status.peers),
         disk_stalled_ms=status.disk_stalled_ms,
         commits_stalled_ms=status.commits_stalled_ms,

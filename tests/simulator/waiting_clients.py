@@ -12,8 +12,6 @@ account is possible:
   no idle list           In the end, no client waits while its list has a job.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from itertools import count

@@ -1,7 +1,5 @@
 """Helpers of the storage tests: entries and writes, opening logs, and a disk that fails on command."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Sequence

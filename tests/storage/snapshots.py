@@ -1,14 +1,12 @@
 """Helpers of the snapshot tests: making, sending and reading snapshots, and a disk that stops, fails or loses power."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from raftkv.storage.files import Files
 from raftkv.storage.interface import SnapshotInfo, SnapshotMeta, SnapshotStore
@@ -71,9 +69,6 @@ def names(directory: Path) -> list[str]:
     return sorted(os.listdir(directory / "snapshots"))
 
 
-T = TypeVar("T")
-
-
 class Crash(BaseException):
     """The process ends here. This is not an OSError, so no code can handle it and clean up."""
 
@@ -91,7 +86,7 @@ class StepFiles(Files):
         self.open_fds = set[int]()
         self._nested = False
 
-    def step(self, name: str, args: tuple[Any, ...], real: Callable[..., T]) -> T:
+    def step[T](self, name: str, args: tuple[Any, ...], real: Callable[..., T]) -> T:
         if self._nested:
             return real(self, *args)
         self._nested = True

@@ -1,7 +1,5 @@
 """The file that names the entry which a member was applying when it died."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Every log store must pass these tests: the one in memory, and the one on disk with several settings."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Old entries are removed while another thread reads the log, or while the power fails. Entries that contradict the
 beginning of the log are refused."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Log files that were cut, changed, deleted or swapped. The store never drops acknowledged data silently."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import shutil

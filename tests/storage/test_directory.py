@@ -1,7 +1,5 @@
 """The data directory: its lock, its identity, old files, new segments, and the thread that prepares them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

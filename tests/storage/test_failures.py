@@ -1,7 +1,5 @@
 """Any write or sync may fail. The store then stops at once, and no acknowledged data is missing afterwards."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`dump` and `verify`: what they show, that they stop at damage, and that they change nothing."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 
@@ -9,7 +7,7 @@ import msgspec
 import pytest
 
 from raftkv.errors import InvalidRequest, StorageCorrupt
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch
 from raftkv.raft.messages import Entry, HardState
 from raftkv.storage.directory import Owner
 from raftkv.storage.inspect import dump, verify
@@ -39,7 +37,7 @@ def test_dump_shows_every_record_with_its_place(log: Path) -> None:
     assert [line.split(maxsplit=1)[1] for line in lines[1:6]] == [
         "batch 1 hard_state term=4 vote=2 commit=0 bytes=4",
         "batch 1 entry index=1 term=4 kind=NO_OP bytes=6",
-        "batch 1 entry index=2 term=4 kind=COMMANDS bytes=43 commands=2",
+        "batch 1 entry index=2 term=4 kind=COMMANDS bytes=46 commands=2",
         "batch 2 entry index=3 term=4 kind=COMMANDS bytes=19",
         "batch 2 entry index=4 term=4 kind=9 bytes=6",
     ]
@@ -48,7 +46,7 @@ def test_dump_shows_every_record_with_its_place(log: Path) -> None:
     assert len(lines) == 8
     offset = int(lines[3].split()[0])
     data = Path(first).read_bytes()
-    assert msgspec.msgpack.decode(data[offset : offset + 43], type=Entry).index == 2
+    assert msgspec.msgpack.decode(data[offset : offset + 46], type=Entry).index == 2
 
 
 def test_verify_counts(log: Path) -> None:

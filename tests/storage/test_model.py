@@ -1,7 +1,5 @@
 """Random writes, reads, crashes and incomplete writes. After every step, the store is compared with a simple model."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from typing import Any

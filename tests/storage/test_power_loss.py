@@ -1,7 +1,5 @@
 """The power fails after any acknowledged append. The synced data must contain all acknowledged entries."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,8 +1,6 @@
 """A log whose first entries were removed, because a snapshot contains them: which entries and segments are left, also
 after a crash during the removal."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Old segments are read again in small steps, while the log is written and cut. Every damaged byte is found."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

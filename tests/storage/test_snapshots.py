@@ -1,7 +1,5 @@
 """Both snapshot stores, in memory and on disk, and the directory of the one on disk."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,8 +1,6 @@
 """The process ends, a call fails or the power is cut, at any call while snapshots are taken, received or deleted.
 Finished snapshots must still exist afterwards, and every listed snapshot must be complete."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Snapshots that were changed, cut or mixed up, or that come from another cluster. Each is refused when it is read or
 received."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

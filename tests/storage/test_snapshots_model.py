@@ -1,8 +1,6 @@
 """Snapshots are taken, abandoned, sent, deleted and read late, in random order. The store on disk and the one in memory
 must always agree."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable

@@ -14,7 +14,7 @@ from raftkv.storage.encryption import secret_keys
 
 READERS = {
     "settings": lambda path: config.load(path, {}, {}),
-    "redis.conf": lambda path: DirectiveReader([path]).read(),
+    "redis.conf": lambda path: list(DirectiveReader([path]).read()),
     "users": lambda path: users_file.read(path, {}.get),
     "peer secret": lambda path: secret.named_by(config.load(None, {}, {"peer.secret_file": path})),
     "age key": secret_keys,

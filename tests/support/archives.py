@@ -1,7 +1,5 @@
 """Wait for the archive of real members, read it, and restore from it."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Sequence

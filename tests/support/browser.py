@@ -4,8 +4,6 @@ Chromium listens on a pair of pipes (`--remote-debugging-pipe`) for messages in 
 So the tests need no driver and no library.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -57,8 +55,7 @@ class Browser:
         for domain in ("Page", "Runtime", "Log"):
             self.call(f"{domain}.enable")
         self.resize(width, height)
-        scheme = {"name": "prefers-color-scheme", "value": "dark" if is_dark else "light"}
-        self.call("Emulation.setEmulatedMedia", features=[scheme])
+        self.choose_scheme("dark" if is_dark else "light")
         self.open(url)
 
     def open(self, url: str) -> None:
@@ -92,6 +89,9 @@ class Browser:
     def resize(self, width: int, height: int, *, is_phone: bool = False) -> None:
         metrics = {"width": width, "height": height, "deviceScaleFactor": 2 if is_phone else 1, "mobile": is_phone}
         self.call("Emulation.setDeviceMetricsOverride", **metrics)
+
+    def choose_scheme(self, scheme: str) -> None:
+        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def run(self, script: str) -> Any:
         """Return the value of a JavaScript expression."""

@@ -1,7 +1,5 @@
 """Import into a machine. A stand-in for the cluster executes each command at once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, cast
 

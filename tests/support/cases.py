@@ -1,7 +1,5 @@
 """All tables of cases of `tests/redis_machine/`."""
 
-from __future__ import annotations
-
 from tests.redis_machine import (
     test_bitmaps,
     test_dumping,
@@ -17,12 +15,15 @@ from tests.redis_machine import (
     test_newer_scripts,
     test_newer_streams,
     test_objects,
+    test_protection,
     test_scan,
     test_scripts,
+    test_set_expiry,
     test_sets,
     test_sort,
     test_streams,
     test_strings,
+    test_zset_moves,
     test_zsets,
 )
 from tests.redis_machine.servers import REDIS_7
@@ -41,13 +42,16 @@ MODULES = (
     test_newer_data,
     test_newer_streams,
     test_objects,
+    test_protection,
     test_scan,
     test_newer_scripts,
     test_scripts,
+    test_set_expiry,
     test_sets,
     test_sort,
     test_streams,
     test_strings,
+    test_zset_moves,
     test_zsets,
 )
 CASES = [case for module in MODULES for case in module.CASES]

@@ -1,24 +1,24 @@
 """Certificates for tests: a CA, and files that it has signed."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 from datetime import datetime
-from functools import cached_property
 from pathlib import Path
 
 import trustme
 
 
 class CertificateAuthority:
-    """Writes its files into `directory`: ca.pem, and one file for each name that `issue` is called with."""
+    """Writes its files into `directory`: ca.pem, member.pem, client.pem, and those that `issue` is asked for."""
 
     def __init__(self, directory: Path) -> None:
         self._ca = trustme.CA()
         self._directory = directory
         self.ca_file = str(directory / "ca.pem")
         self._ca.cert_pem.write_to_path(self.ca_file)
+        # If they were issued at their first use, a test's threads could write the same file at once.
+        self.member_file = self.issue("member")
+        self.client_file = self.issue("client")
 
     def issue(self, name: str, *names: str, ends: datetime | None = None) -> str:
         """Return a file with a new key and certificate for this machine, and for `names`."""
@@ -28,14 +28,6 @@ class CertificateAuthority:
         issued.private_key_and_cert_chain_pem.write_to_path(str(path.with_suffix(".new")))
         path.with_suffix(".new").rename(path)
         return str(path)
-
-    @cached_property
-    def member_file(self) -> str:
-        return self.issue("member")
-
-    @cached_property
-    def client_file(self) -> str:
-        return self.issue("client")
 
     def flags(self, clients: str = "required", **more: str) -> dict[str, str]:
         """The settings of a member with TLS, as `tests.support.cluster.Cluster` takes them."""

@@ -1,7 +1,5 @@
 """The Helm chart, and a chart that depends on it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

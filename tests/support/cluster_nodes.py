@@ -1,7 +1,5 @@
 """An in-memory cluster that clients see as the Redis Cluster of `redis_cluster.py`."""
 
-from __future__ import annotations
-
 import shlex
 
 from raftkv.commands.replies import OK

@@ -1,8 +1,7 @@
 """User code as text, for tests that edit it between two starts."""
 
-from __future__ import annotations
-
 import importlib.util
+import itertools
 import sys
 from pathlib import Path
 from types import ModuleType
@@ -57,7 +56,12 @@ class Counter(raftkv.StateMachine):
         self.total = int(b"".join(slices))
 """
 
+RECORDING_COUNTER = LOW_LEVEL_COUNTER.replace("return list", "context.record_change('add', self.total); return list")
+
 DOUBLED = {"STEP = 1": "STEP = 2"}
+
+_numbers = itertools.count()
+"""raftkv reads the source of a module once, so each needs a name of its own."""
 
 
 def migrating(body: str, source: str = COUNTER) -> str:
@@ -74,7 +78,7 @@ def edited(source: str, edits: dict[str, str]) -> str:
 
 def imported(directory: Path, source: str) -> ModuleType:
     """Import `source` from a new file."""
-    path = directory / f"edited_{len(list(directory.glob('*.py')))}.py"
+    path = directory / f"edited_file_{next(_numbers)}.py"
     path.write_text(source)
     spec = importlib.util.spec_from_file_location(path.stem, path)
     assert spec is not None

@@ -4,8 +4,6 @@ redis_commands.txt lists every command of Redis 7.0 with its group and version. 
 compatible, or as different if differences.py says so. All others are unsupported for a stated reason, or missing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
@@ -100,7 +98,7 @@ def _newer_commands(old: set[str]) -> list[str]:
     names = ", ".join(_shown(name) for name in sorted(newer) if "|" not in name or name.partition("|")[0] in old)
     return [
         *("", "## Newer commands", ""),
-        "Older commands also have the options of Redis 8.10 and Valkey 9.1, such as `SET ... IFEQ`.",
+        "Older commands also have the options of Redis 8.12 and Valkey 9.2, such as `SET ... IFEQ`.",
         "",
         f"- supported: {names}",
         *(f"- unsupported: {what}: {reason}" for what, reason in NEWER_LEFT_OUT.items()),

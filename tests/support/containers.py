@@ -1,7 +1,5 @@
 """Simulated containers: a member finds a limit in its cgroup's `memory.max`, which nothing enforces."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Lets mypy look again at an attribute that an earlier assertion has compared."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -16,6 +16,28 @@ def cyclic_garbage():
     return found
 
 
+async def cycles_left_by(failing_call, error_type):
+    """Return the `cyclic_garbage` of some calls that raise `error_type`."""
+
+    async def fails():
+        try:
+            await failing_call()
+        except error_type:
+            return True
+        return False
+
+    assert await fails()  # the first call may import modules
+    exempt = gc.get_objects()  # what other tests have left must not become garbage meanwhile
+    gc.disable()
+    try:
+        for _ in range(5):  # a worker thread may still refer to the last one
+            assert await fails()
+        return cyclic_garbage()
+    finally:
+        exempt.clear()
+        gc.enable()
+
+
 @contextmanager
 def no_lasting_cycles(cluster):
     """Fail if a member of this `Cluster` leaks. The oldest generation stands for the frozen objects: the survivors of

@@ -55,7 +55,7 @@ def instant_driver(
         disk=InstantDisk(replica, append, send_all),
         jobs=SimpleNamespace(submit=submit_jobs),
         effects=SimpleNamespace(on_input=ignore),
-        liveness=SimpleNamespace(heard=(), beat=ignore, take_unreachable=list),
+        liveness=SimpleNamespace(heard=(), beat=ignore, beat_at_once=ignore, take_unreachable=list),
     )
 
 

@@ -1,7 +1,5 @@
 """Small programs with a history of writes, and edits that would change this history in a replay."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,7 +18,7 @@ class Program(NamedTuple):
 
 
 class Edit(NamedTuple):
-    """named: what a refusal must name. Empty: the edit is harmless."""
+    """named: what a refusal must name, if the writes are executed again. Empty: the edit is harmless."""
 
     program: Program
     changes: dict[str, str]

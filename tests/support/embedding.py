@@ -1,7 +1,5 @@
 """Settings for members that run in the process of the test."""
 
-from __future__ import annotations
-
 FAST = {
     "storage.fsync": "off",
     "storage.segment_bytes": 65536,

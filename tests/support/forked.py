@@ -12,8 +12,6 @@ of a set. So there are several templates, each with a hash seed of its own. Each
        └──── process id, later exit code ────┘
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Makes frames that no healthy member sends (`raftkv/wire/peer.py`)."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 

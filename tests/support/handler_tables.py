@@ -1,7 +1,5 @@
 """The handler tables of all machines with the built-in registry, for tests that replace or inspect a handler."""
 
-from __future__ import annotations
-
 from raftkv.redis.machine import _table
 from raftkv.redis.registry import BUILT_IN
 from raftkv.redis.wrappers import Use

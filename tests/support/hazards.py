@@ -7,8 +7,6 @@ GETDEL kill                  kills the process
 GETDEL hang                  never ends
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading
@@ -19,6 +17,7 @@ from raftkv.machine.interface import Context
 from raftkv.redis import machine
 from raftkv.redis.engine.database import Database
 from raftkv.redis.wrappers import Use
+from tests.support.diverging import DIVERGES
 
 OPTIONS: Final = ("--machine-class", "tests.support.hazards:Hazards", "--supervision-backoff-ms", "0")
 """The flags of members with this machine."""
@@ -41,7 +40,7 @@ def _getdel(db: Database, argv: list[bytes]) -> Reply:
     match argv[1]:
         case b"raise":
             raise ValueError("a bug")
-        case b"differ" if "TEST_DIVERGES" in os.environ:
+        case b"differ" if DIVERGES:
             raise ValueError("a bug of one member")
         case b"recurse":
             return _getdel(db, argv)

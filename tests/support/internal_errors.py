@@ -9,8 +9,6 @@ Members in the test's process are watched through their logger. For other proces
 `tests.integration.cluster.Member` does.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from pathlib import Path

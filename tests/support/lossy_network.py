@@ -4,8 +4,6 @@ Unlike `Partitions`, they close nothing, and tell the caller by its socket inste
 TLS, and a relayed connection counts as one of its relay.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 from contextlib import suppress

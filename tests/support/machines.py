@@ -1,7 +1,5 @@
 """State machines for tests. One stores words and records its calls, others raise exceptions or take long."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import time

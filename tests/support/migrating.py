@@ -1,7 +1,5 @@
 """Run `raftkv import` and `raftkv export` while a redis-server is written to."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

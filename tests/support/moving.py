@@ -23,7 +23,7 @@ def random_moves(chance: Random, prefixes):
 
 def use_small_portions(cluster: Cluster) -> None:
     for replica in cluster.replicas.values():
-        replica.follow_settings(replace(replica.group.settings, moves=MoveLimits(portion_keys=8)))
+        replica.follow_settings(replace(replica.replica_context.settings, moves=MoveLimits(portion_keys=8)))
 
 
 class Moving:

@@ -1,7 +1,5 @@
 """A stand-in for DNS in the trio run of a test. It sends no packets."""
 
-from __future__ import annotations
-
 import socket
 from contextvars import ContextVar
 

@@ -1,7 +1,5 @@
 """Scripts for Node.js, and the packages that they need."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

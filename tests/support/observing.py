@@ -3,8 +3,6 @@
 A way is a set of traits. Each key is used by one command, so a difference names its command.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from contextlib import ExitStack, closing

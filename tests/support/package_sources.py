@@ -1,7 +1,5 @@
 """Unpacks packages of Debian, Ubuntu or conda-forge into a directory. It needs no root, and changes no system file."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from contextlib import suppress

@@ -4,8 +4,6 @@ Several runs of the tests may be busy on one machine. A port that is free now co
 server begins, or while a member is down that the test has killed. So each run has a thousand ports of its own.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """For each kind of problem, the reports of a cluster that has it. Members 1 to 3 are group 1, and 4 to 6 group 2."""
 
-from __future__ import annotations
-
 from msgspec.structs import asdict
 
 from raftkv.client.status import read_status

@@ -6,8 +6,6 @@ from conda-forge. It gets a launcher script in the cache's bin/, which the Makef
 This runs before the virtual environment exists, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import platform

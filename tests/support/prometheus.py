@@ -1,7 +1,5 @@
 """A real Prometheus with the configuration and the alerts of deploy/."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the program ``raftkv-server`` on a free port of the loopback interface."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

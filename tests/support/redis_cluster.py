@@ -1,7 +1,5 @@
 """A real Redis Cluster for comparisons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import combinations

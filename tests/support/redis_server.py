@@ -5,8 +5,6 @@ parses replies itself. Client libraries would hide differences, for example betw
 null and a null array, or a map and a flat array.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

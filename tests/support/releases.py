@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.integration.cluster import Member
+from tests.integration.cluster import RELEASE_PYTHON, Member
 
 
 class Release(NamedTuple):
@@ -37,6 +37,7 @@ RELEASES = {
     "0.14.0": Release("f7e3f5bf", 18, 9, 11),
     "0.15.0": Release("b93c4fe5", 18, 10, 11),
     "0.16.0": Release("896bb3c3", 18, 11, 11),
+    "0.17.0": Release("1e332aba", 19, 12, 12),
 }
 """By version, oldest first. docs/operations/upgrades.md shows this table."""
 
@@ -78,7 +79,7 @@ def restart_all_with(members: Iterable[Member], checkout: Path | None, *, holds:
 def played_by(player, checkout, *arguments):
     """Run the module `player` with the raftkv of a checkout. Arguments and results are pickles."""
     played = subprocess.run(
-        [sys.executable, "-P", player.__file__],
+        [RELEASE_PYTHON or sys.executable, "-P", player.__file__],
         input=pickle.dumps(arguments),
         stdout=subprocess.PIPE,
         env=os.environ | {"PYTHONPATH": str(checkout)},

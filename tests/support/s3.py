@@ -1,7 +1,5 @@
 """A real S3 server on this machine: MinIO. If it is not on PATH, micromamba installs it from conda-forge."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

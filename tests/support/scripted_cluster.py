@@ -4,8 +4,6 @@ Most problems would take minutes to cause, or need broken hardware. The members 
 `raftkv status` find and ask them as usual.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

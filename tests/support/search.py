@@ -5,7 +5,7 @@ import raftkv.extensions.search.engine.view  # noqa: F401 (simulated time would 
 
 def allow_builds(cluster, *members, allowed=True):
     for member in members:
-        cluster.replicas[member].machine_view.extensions.views.load_modules = lambda _: allowed
+        cluster.replicas[member].machine_info.extensions.views.load_modules = lambda _: allowed
 
 
 def lose_indexes(cluster, *members):

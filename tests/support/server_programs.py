@@ -1,7 +1,5 @@
 """Finds the program of a real server for `make differential AGAINST=...`, and installs it if necessary."""
 
-from __future__ import annotations
-
 import functools
 import re
 import shutil

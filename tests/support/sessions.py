@@ -39,6 +39,7 @@ class Sessions:
         self._undelivered = set()
         self.kinds = [
             self.transfer_with_watch,
+            self.transfer_with_conditions,
             self.abandon_watch,
             self.transfer_with_script,
             self.run_script_that_only_reads,
@@ -76,6 +77,14 @@ class Sessions:
         source, target = self._chance.sample(ACCOUNTS, 2)
         _, (paying, paid) = yield [f"WATCH {source} {target}", f"MGET {source} {target}"]
         *_, outcome = yield ["MULTI", f"SET {source} {int(paying) - 1}", f"SET {target} {int(paid) + 1}", "EXEC"]
+        assert outcome in ([OK, OK], NULL_ARRAY)
+
+    def transfer_with_conditions(self):
+        source, target = self._chance.sample(ACCOUNTS, 2)
+        [balances] = yield [f"MGET {source} {target}"]
+        paying, paid = map(int, balances)
+        writes = [f"SET {source} {paying - 1}", f"SET {target} {paid + 1}"]
+        *_, outcome = yield ["MULTI", *writes, f"EXEC IFEQ {source} {paying} IFEQ {target} {paid}"]
         assert outcome in ([OK, OK], NULL_ARRAY)
 
     def abandon_watch(self):

@@ -4,8 +4,6 @@ Members 1 to 3 are group 1, which has databases 0 and 2. Members 4 to 6 are grou
 4 lead.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import Kind
 from raftkv.commands.slots import ALL_SLOTS
 from raftkv.replica.events import ClientServed, WaitEnded

@@ -3,8 +3,6 @@
 Database 0 is spread. The key "two" is in group 2, "three" in group 3, and all others in group 1.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import Kind
 from raftkv.commands.keys import hash_slot
 from raftkv.machine.internal_commands import exec_command, watch_command

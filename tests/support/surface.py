@@ -8,8 +8,6 @@ version.
 Its Python names are those of `PUBLIC_MODULES` and `PUBLIC_MEMBERS`, from which `docs/python_api.py` writes their pages.
 """
 
-from __future__ import annotations
-
 import ast
 import enum
 import importlib

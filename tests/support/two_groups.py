@@ -1,7 +1,5 @@
 """A test cluster with two groups. Members 1 to 3 are group 1, and 4 to 6 group 2, which has database 1."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.commands.replies import OK

@@ -1,7 +1,5 @@
 """For tests of locks with the two-phase commit of `sharding/transactions/unbatched/`."""
 
-from __future__ import annotations
-
 from raftkv.sharding.transactions.batches import Batches
 from raftkv.sharding.transactions.unbatched.coordinator import coordinate
 

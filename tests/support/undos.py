@@ -17,6 +17,13 @@ def is_undone(reply) -> bool:
     return isinstance(reply, Error) and reply.text.endswith(WRITES_UNDONE)
 
 
+def take_snapshots(cluster) -> None:
+    for replica in cluster.replicas.values():
+        replica.snapshots.request(replica.applied)
+    cluster.advance(100)
+    assert all(replica.snapshots.newest for replica in cluster.replicas.values())
+
+
 def state_of(replica) -> tuple:
     state = replica.state
     return state.applied, state.machine.state_hash(), state.system_machine.digest(), state.changes.value, state.voters

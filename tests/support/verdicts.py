@@ -1,7 +1,5 @@
 """RAFT.VERIFY at real members."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.integration.cluster import Member, wait_until

@@ -63,5 +63,5 @@ def use_shortest_slices(monkeypatch) -> None:
 
 
 def views_at(cluster, member: int) -> list[live.LiveView]:
-    databases = cluster.replicas[member].machine_view.extensions.views._databases
+    databases = cluster.replicas[member].machine_info.extensions.views._databases
     return [slot.live for each in databases.values() for slot in each.slots.values() if slot.live is not None]

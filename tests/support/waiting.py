@@ -1,15 +1,12 @@
 """Waiting for a condition. Tests that share a processor with others must not depend on how long anything takes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from inspect import isawaitable
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
-T = TypeVar("T")
 TIMEOUT_S = 60.0
 """Only a test that fails waits so long. On two busy cores, `raftkv dev` alone needs 10 s and more to start."""
 
@@ -21,7 +18,7 @@ def _pause_s(waited_s: float) -> float:
     return min(max(waited_s / 10, PAUSE_S_MIN), PAUSE_S_MAX)
 
 
-def wait_until(what: str, probe: Callable[..., T | None], timeout_s: float = TIMEOUT_S) -> T:
+def wait_until[T](what: str, probe: Callable[..., T | None], timeout_s: float = TIMEOUT_S) -> T:
     """Call `probe` without arguments until it returns something true, and return that.
 
     A probe may have parameters with defaults: in a loop, a lambda binds the variables of the loop with them.

@@ -3,8 +3,6 @@
 `Table` keeps numbers by name, with deadlines, effects and chance, so that each promise has something to be broken at.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 import sys
@@ -284,8 +282,6 @@ class LacksKeys(Machine):
 
 
 class Exits(Machine):
-    """sys.exit() would stop every member that applies the entry."""
-
     @write
     def leave(self) -> None:
         sys.exit()

@@ -1,5 +1,6 @@
 """Extensions and declared machines with one bug each. Most of the extensions' bugs show only if the key has data."""
 
+import array
 import itertools
 import os
 import random
@@ -84,7 +85,31 @@ class ClockInVersion2(Notes):
         self.notes[name] = time.time() if self.context.version >= 2 else 1.0
 
 
+class ClockInMigration(Notes):
+    version = 2
+
+    @raftkv.migrate(version=2)
+    def stamp(self) -> None:
+        self.notes["migrated"] = time.time()
+
+
+class StateInArray(Notes):
+    def __init__(self):
+        self._calls = array.array("q", [0])
+
+    def note(self, name: str) -> None:
+        self._calls[0] += 1
+
+    @raftkv.read
+    def calls(self) -> int:
+        return self._calls[0]
+
+
 class ChanceInSetup(Notes):
+    @raftkv.read
+    def draw(self) -> float:
+        return random.random()
+
     def setup(self):
         self.notes["first"] = random.random()
 

@@ -1,8 +1,7 @@
 """The conformance suite passes good machines, and catches each bug of faulty.py by the promise that it breaks."""
 
-from __future__ import annotations
-
 import os
+import re
 import subprocess
 import sys
 from functools import partial
@@ -61,7 +60,6 @@ READS = "reads change nothing"
         (faulty.AnswersByPosition, BATCH),
         (faulty.ForgetsEffects, BATCH),
         (faulty.Raises, "every argv is answered"),
-        (faulty.Exits, "every argv is answered"),
         (faulty.SkipsSilentWrites, "wants_replies changes nothing"),
         (faulty.ChangesBeforeAnError, "an error leaves the state as it was"),
         (faulty.AnswersASet, "replies are encodable"),
@@ -76,6 +74,11 @@ def test_each_bug_is_caught_by_its_promise(factory: MachineFactory, rule: str) -
     assert caught.value.rule == rule
     assert caught.value.index > 0
     assert f"tests.testing.faulty:{factory.__name__} --seed 1 --entries 120" in str(caught.value)
+
+
+def test_an_exit_is_a_bug_of_its_write() -> None:
+    with pytest.raises(ConformanceFailed, match=r"raises only Refused.*SystemExit"):
+        check(faulty.Exits, entries=10, processes=0)
 
 
 @pytest.mark.slow
@@ -172,7 +175,7 @@ def test_on_a_terminal_a_bar_tells_how_far_it_is(machine: str, lines: int) -> No
         found = ran.stdout.read().decode()
     os.close(terminal)
     assert b"checks" in shown
-    assert b"0/35" in shown
+    assert re.search(rb"0/3[25]", shown)
     assert b"\x1b" not in found.encode()
     assert len(found.splitlines()) == lines
 

@@ -1,7 +1,5 @@
 """The conformance check accepts a timer that is due in the entry that sets it."""
 
-from __future__ import annotations
-
 import pytest
 
 import raftkv

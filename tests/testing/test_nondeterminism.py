@@ -16,6 +16,11 @@ def test_good_extensions_pass(extension):
     check(extension)
 
 
+@pytest.mark.parametrize("name", ["ClockInVersion2", "ChanceInSetup", "SetInEffect"])
+def test_the_writes_and_reads_of_a_machine_need_not_be_deterministic(name):
+    check(getattr(nondeterministic, name), entries=40, processes=1)
+
+
 @pytest.mark.parametrize(
     ("name", "rule"),
     [
@@ -30,10 +35,9 @@ def test_good_extensions_pass(extension):
         ("raising", "a command raises only Refused"),
         ("half_done", "an error leaves the state as it was"),
         ("guarded", "every command is reached"),
-        ("ClockInVersion2", OUTSIDE),
-        ("ChanceInSetup", SAME),
-        ("UndeclaredState", "a restored machine is the same"),
-        ("SetInEffect", ELSEWHERE),
+        ("ClockInMigration", OUTSIDE),
+        ("UndeclaredState", "data stays in fields"),
+        ("StateInArray", SAME),
     ],
 )
 def test_each_bug_is_caught(name, rule):

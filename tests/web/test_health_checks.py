@@ -1,7 +1,5 @@
 """/livez says whether the process works, and /readyz whether the others can count on the member."""
 
-from __future__ import annotations
-
 import http.client
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,13 +1,11 @@
 """The HTTP port of a real member: what unauthenticated clients may ask, what the dashboard may ask, and who else may
 not."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import aclosing, asynccontextmanager, closing
 from functools import partial
 from importlib.metadata import version
 from itertools import count
@@ -20,9 +18,12 @@ import trio
 
 import raftkv
 from raftkv.datadir.backup import examine
+from raftkv.errors import RaftkvError
+from raftkv.replica.snapshots.manager import Snapshots
 from raftkv.settings import ClientSettings, HttpSettings, Settings
 from raftkv.web import console, http_port
 from raftkv.web.console import Login, Refusal, _decoded, is_own_name
+from raftkv.web.download import Download
 from tests.hostile import unauthenticated_http
 from tests.support.certificates import CertificateAuthority
 from tests.support.ports import free_ports
@@ -100,6 +101,7 @@ async def test_machines_ask_without_a_login(tmp_path: Path) -> None:
 async def test_the_page_needs_the_password(tmp_path: Path) -> None:
     async with member(tmp_path, client_requirepass="secret") as (_, ask):
         assert b"<title>raftkv" in (await ask("/")).body
+        assert (await ask("/api/access")).json == {"needs_password": True}
         assert (await ask("/api/state")).status == 401
         assert (await ask("/api/login", "POST", {"password": ""})).status == 401
         wrong = await ask("/api/login", "POST", {"password": "wrong"})
@@ -211,7 +213,9 @@ def test_the_address_of_another_dashboard(client_address: str, host: str, port: 
 async def test_who_may_not_see_the_state_has_to_log_in_as_somebody_else(tmp_path: Path) -> None:
     async with member(tmp_path) as (server, ask):
         token = await log_in(ask)
+        assert (await ask("/api/access")).json == {"needs_password": False}
         await command(server, "ACL SETUSER default reset on nopass +ping")
+        assert (await ask("/api/access")).json == {"needs_password": True}
         for refused in (await ask("/api/login", "POST", {}), await ask("/api/state", **token)):
             assert (refused.status, refused.json["error"].split()[0]) == (401, "NOPERM")
 
@@ -260,6 +264,21 @@ async def test_how_a_session_ends(tmp_path: Path) -> None:
         assert (await ask("/api/state", **token)).status == 401
 
 
+@pytest.mark.slow
+async def test_an_idle_page_loses_its_connections_and_keeps_its_login(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(console, "IDLE_MS", 50)
+    async with member(tmp_path) as (server, ask):
+        token = await log_in(ask)
+        with redis.Redis(port=server.port or 0) as admin:
+
+            async def is_alone() -> bool:
+                return len(await trio.to_thread.run_sync(admin.client_list)) == 1
+
+            await let_run_until("the page's connection is closed", is_alone)
+        monkeypatch.undo()
+        assert (await ask("/api/state", **token)).status == 200
+
+
 async def test_slow_commands_need_their_right_and_have_no_hidden_characters(tmp_path: Path) -> None:
     async with member(tmp_path, log_slow_us_min=0) as (server, ask):
         await command(server, "ACL SETUSER monitor on >p +info +raft.status +raft.history")
@@ -286,13 +305,42 @@ async def test_a_backup_is_fetched_once(tmp_path: Path) -> None:
         await server.write("SET", "a", "1" * 100_000)
         token = await log_in(ask)
         taken = (await ask("/api/backup", "POST", {}, **token)).json
+        assert (await ask("/api/download", **token)).json == {"is_sent": False}
         fetched = await ask(taken["address"])
+        assert (await ask("/api/download", **token)).json == {"is_sent": True}
         assert len(fetched.body) == taken["bytes"]
         assert fetched.headers["content-disposition"].startswith('attachment; filename="raftkv-')
         assert (await ask(taken["address"])).status == 404
         path = tmp_path / "backup"
         path.write_bytes(fetched.body)
         assert examine(str(path), lambda _: None).meta.index == taken["index"]
+
+
+async def test_the_page_is_refreshed_during_a_long_backup(tmp_path: Path, monkeypatch) -> None:
+    has_begun = trio.Event()
+    monkeypatch.setattr(Snapshots, "outcome_of", lambda *_: has_begun.set())
+    async with member(tmp_path) as (_, ask), trio.open_nursery() as nursery:
+        token = await log_in(ask)
+        nursery.start_soon(partial(ask, "/api/backup", "POST", {}, **token))
+        await has_begun.wait()
+        assert (await ask("/api/state", **token)).status == 200
+        monkeypatch.undo()
+
+
+async def test_a_download_fails_if_it_is_cancelled_or_never_begins(monkeypatch) -> None:
+    async def read(_commands) -> list[bytes]:
+        return [b"x" * 1000]
+
+    monkeypatch.setattr("raftkv.web.download.BEGIN_MS", 0)
+    download = Download(7, 3000)
+    with pytest.raises(RaftkvError, match="only 0 of 3,000 bytes"):
+        download.poll()
+    async with aclosing(download.chunks(read)) as chunks:
+        await anext(chunks)
+        await anext(chunks)
+        assert not download.poll()
+    with pytest.raises(RaftkvError, match="only 1,000 of 3,000 bytes"):
+        download.poll()
 
 
 @pytest.mark.long

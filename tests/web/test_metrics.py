@@ -1,7 +1,5 @@
 """Alerts and board in deploy/ ask for metrics that a cluster really has, and a healthy cluster has no alerts."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The dashboard gets the problems that `raftkv status` reports. `tests/dashboard_page.py` reads them on the page."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from http.client import HTTPConnection

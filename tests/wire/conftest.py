@@ -1,7 +1,5 @@
 """A real redis-server to compare with, started once for all tests that ask for it."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 

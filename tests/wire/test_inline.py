@@ -1,7 +1,5 @@
 """Inline arguments: a table, and the same lines (and thousands more) split by a real redis-server."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -3,8 +3,6 @@ no more is held than was fed, messages before a fault are delivered before it is
 are chopped does not matter.
 """
 
-from __future__ import annotations
-
 import struct
 import tracemalloc
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Replies: each type for RESP2 and RESP3, and the same values as a real redis-server answers them."""
 
-from __future__ import annotations
-
 import enum
 import math
 import struct

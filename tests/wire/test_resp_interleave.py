@@ -1,7 +1,5 @@
 """Elements put between those of an encoded array: as if all had been encoded together."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@ what is held stays within what was fed (plus a fixed cost per argument), command
 before it is raised, and neither the way the bytes are chopped nor the way commands are asked for matters.
 """
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Iterable
 from itertools import chain

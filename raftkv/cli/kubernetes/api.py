@@ -1,8 +1,6 @@
 """The Secret, the ConfigMap and the scale of the StatefulSet. All three have the same name, unless the variable
 SECRET names the Secret, which all groups share."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl
@@ -14,9 +12,9 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from raftkv.addresses import FIRST_GROUP, join_address
 from raftkv.datadir.auto_id import Stored
 from raftkv.errors import NotDone
-from raftkv.settings import FIRST_GROUP, join_address
 
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TIMEOUT_S: Final = 5.0

@@ -7,8 +7,6 @@ With several groups, a survivor goes on as its group. The other two ways begin a
 Service would lead to both clusters.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager

@@ -5,8 +5,6 @@ entries take precedence over a copy, which may be outdated. The copies are besid
 the data is set aside.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress
@@ -27,7 +25,7 @@ def sync_secret(api: Api, data_dir: str) -> Data:
 
 
 def sync_record(api: Api, data_dir: str) -> None:
-    """Raises NotDone."""
+    """Synchronize the ConfigMap with this pod's copy. Raises NotDone."""
     _sync(api, "configmaps", data_dir, _lost_record)
 
 

@@ -1,8 +1,6 @@
 """This pod, and the questions that it asks the others. A pod's name is in its peer address, such as
 db-2.db-members.default.svc:8001."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable
@@ -13,6 +11,7 @@ from typing import Final
 import trio
 
 from raftkv import config
+from raftkv.addresses import FIRST_GROUP, join_address, split_address
 from raftkv.cli.hash_seed import fix_hash_seed
 from raftkv.cli.kubernetes.api import Api, open_directly
 from raftkv.client.status import MemberStatus, read_status
@@ -23,7 +22,7 @@ from raftkv.net.dialling import time_limit
 from raftkv.runtime.joining.joining import ANSWER_S_MAX
 from raftkv.runtime.peers.commands import connect_to_peer
 from raftkv.runtime.reporting.logs import open_log
-from raftkv.settings import AUTO_ID, FIRST_GROUP, join_address, split_address
+from raftkv.settings import AUTO_ID
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 

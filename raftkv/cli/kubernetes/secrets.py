@@ -6,8 +6,6 @@ An empty Secret means a new release, or a forced upgrade. So only an empty pod 1
 wait for one that has a copy (`copies.py`), and a pod with data never generates a password.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import socket
@@ -33,7 +31,10 @@ LIFE: Final = timedelta(days=100 * 365)
 
 
 def fill_secret(directory: Path, needs_password: bool, names: str) -> None:
-    """`directory`: where the Secret is mounted. If it has everything, the API server is not asked."""
+    """Add the missing password and certificate to the Secret.
+
+    `directory`: where the Secret is mounted. If it has everything, the API server is not asked.
+    """
     needed = {name for name, is_needed in ((PASSWORD, needs_password), (CERTIFICATE, names)) if is_needed}
     if all((directory / name).exists() for name in needed):
         return

@@ -5,18 +5,17 @@ empty. It writes its directory, then the ConfigMap, and only then serves. All ot
 further group only join: group 1's list of groups decides which of them begins the group, once.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
 from raftkv import config
+from raftkv.addresses import FIRST_GROUP
 from raftkv.cli.kubernetes.begin import begin_empty, ways_on
 from raftkv.cli.kubernetes.copies import sync_record, sync_secret
 from raftkv.cli.kubernetes.pod import HandshakeFailed, Pod
@@ -27,7 +26,6 @@ from raftkv.errors import NotDone, RaftkvError, ServerStopped
 from raftkv.net.listeners import listen
 from raftkv.server import app
 from raftkv.server.handle import EmbeddedServer
-from raftkv.settings import FIRST_GROUP
 from raftkv.storage.archive import archives_in
 from raftkv.storage.files import Files
 from raftkv.storage.stores import store_of
@@ -40,8 +38,6 @@ LOOKS_BETWEEN_WARNINGS: Final = 20
 LOOKS_BETWEEN_SYNCS: Final = 5
 FIRST_ORDINALS: Final = range(1, 6)
 """Every majority of up to nine pods includes one of these."""
-
-T = TypeVar("T")
 
 
 def start() -> int:
@@ -91,7 +87,10 @@ async def _try_to_prepare(pod: Pod) -> bool:
 
 
 async def _is_first_start(pod: Pod) -> bool:
-    """Raises NotDone and OSError while that is not known."""
+    """Whether the cluster has never run: no record, other pod or archive has a trace of it.
+
+    Raises NotDone and OSError while that is not known.
+    """
     if pod.api.record().cluster_id:
         return False
     others = range(2, pod.api.replicas() + 1)
@@ -170,5 +169,5 @@ async def _remove_lost_pods(pod: Pod, peers: tuple[ListedPeer, ...]) -> None:
                 await pod.call("RAFT.NODE", "REMOVE", peer.id)
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread[T](work: Callable[[], T]) -> T:
     return await trio.to_thread.run_sync(work, abandon_on_cancel=True)

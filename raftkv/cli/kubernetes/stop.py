@@ -4,8 +4,6 @@ A pod that was scaled away has its member removed. Any other pod waits until a m
 update ignores the disruption budget. Nobody is removed for being silent, and nobody while the API server is away.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """What ``raftkv-server`` prints at its start: where it differs from Redis, and that it is ready."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,11 +1,10 @@
 """Translates Redis's `bind` into the addresses on which a member listens. They are never more than it asks for."""
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.addresses import is_on_this_machine
 from raftkv.frontend.handlers.config_values import BadValue
-from raftkv.settings import OPTIONAL_HOST, is_on_this_machine
+from raftkv.settings import OPTIONAL_HOST
 
 _WILDCARDS: Final = {"*": "0.0.0.0", "::*": "::"}
 """In Redis, "*" means only IPv4. In `client.host`, it includes IPv6."""

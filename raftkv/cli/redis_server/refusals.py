@@ -1,7 +1,5 @@
 """The directives that `raftkv-server` refuses, because ignoring them would silently weaken or change the service."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping
@@ -18,6 +16,10 @@ class MissingFeature(NamedTuple):
     accepted: tuple[str, ...] = ()
 
 
+HIDE_USER_DATA: Final = "hide-user-data-from-log"
+"""Valkey's stock file says yes. So the directive is listed as having no effect, although CONFIG SET refuses it."""
+
+_OLD_LUA: Final = MissingFeature("scripts have no getfenv, setfenv or newproxy. Remove this directive", ("no",))
 _USERS: Final = MissingFeature(
     "users are replicated, and a file does not replace them at each start. Create them with ACL SETUSER, or use"
     " client-users-file, whose changed lines apply at a start",
@@ -29,8 +31,15 @@ _REPLICA: Final = MissingFeature(
     ("", "no one"),
 )
 UNSUPPORTED: Final[Mapping[str, MissingFeature]] = {
-    **{name: MissingFeature(f"{reason}. Remove this directive", (only,)) for name, (only, reason) in PROMISES.items()},
+    **{
+        name: MissingFeature(f"{reason}. Remove this directive", (only,))
+        for name, (only, reason) in PROMISES.items()
+        if name != HIDE_USER_DATA
+    },
     "aclfile": _USERS,
+    "client-default-resp": MissingFeature(
+        "connections begin in RESP2. Remove this directive, and send HELLO 3", ("2",)
+    ),
     "cluster-enabled": MissingFeature(
         "raftkv has no cluster bus. Remove this directive. For clients in cluster mode, set client-routing redirect"
         " and client-advertise",
@@ -38,11 +47,14 @@ UNSUPPORTED: Final[Mapping[str, MissingFeature]] = {
     ),
     "daemonize": MissingFeature("raftkv runs in the foreground. Add --daemonize no", ("no",)),
     "loadmodule": MissingFeature("raftkv loads no Redis modules. Remove this directive: JSON and search are built in"),
+    "lua-enable-deprecated-api": _OLD_LUA,
+    "lua-enable-insecure-api": _OLD_LUA,
     "rdma-port": MissingFeature("raftkv serves only TCP. Remove this directive, and connect to the port", ("0",)),
     "rename-command": MissingFeature(
         "commands keep their names. Remove this directive, and forbid the command with ACL SETUSER default -COMMAND"
     ),
     "replicaof": _REPLICA,
+    "role": MissingFeature("users have no roles. Remove this directive, and give each user its rules with ACL SETUSER"),
     "sentinel": MissingFeature("members elect their leader, and answer Sentinel clients. Remove the sentinels"),
     "slaveof": _REPLICA,
     "supervised": MissingFeature(

@@ -6,8 +6,8 @@ cdef Py_ssize_t _natural(arg):
     cdef Py_ssize_t value = 0, at, end
     if type(arg) is not bytes:
         return -1
-    cdef const char *text = PyBytes_AsString(arg)
-    end = PyBytes_Size(arg)
+    cdef const char *text = PyBytes_AS_STRING(arg)
+    end = PyBytes_GET_SIZE(arg)
     if end == 0 or end > (18 if sizeof(Py_ssize_t) == 8 else 9) or (text[0] == c'0' and end > 1):
         return -1
     for at in range(end):
@@ -43,7 +43,6 @@ def integer(text, refusal=None):
     return python["integer"](text) if refusal is None else python["integer"](text, refusal)
 
 
-@cython.always_allow_keywords(False)
 def are_integers(list strings not None):
     cdef int64_t unused
     for string in strings:
@@ -52,7 +51,6 @@ def are_integers(list strings not None):
     return True
 
 
-@cython.always_allow_keywords(False)
 def longest(list strings not None):
     cdef Py_ssize_t most = 0
     for string in strings:

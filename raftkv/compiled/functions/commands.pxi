@@ -30,11 +30,6 @@ cpdef get(db, list argv):
     return python["get"](db, argv)
 
 
-cdef inline object _call(handler, db, argv):
-    """In the limited API, an ordinary call would put the arguments into a tuple."""
-    return PyObject_CallFunctionObjArgs(handler, <PyObject *>db, <PyObject *>argv, NULL)
-
-
 cdef object _set_with_options = None  # the function in types/string/commands.py
 
 
@@ -43,7 +38,7 @@ cpdef set_(db, list argv):
     if len(argv) > 3:
         if _set_with_options is None:
             _set_with_options = python["set_"].__globals__["_set_with_options"]
-        return _call(_set_with_options, db, argv)
+        return _set_with_options(db, argv)
     values = _writable(db)
     if values is None or argv[1] in db.expires or argv[1] in db.watched:
         return python["set_"](db, argv)
@@ -150,7 +145,7 @@ def _run(dict handlers not None, keyspace, list commands not None, selected):
                 executed = len(replies) - at
                 if executed:
                     continue
-            replies.append(set_(database, argv) if handler is _set else _call(handler, database, argv))
+            replies.append(set_(database, argv) if handler is _set else handler(database, argv))
         except Exception as error:
             replies.append(keyspace.contain(argv, error))
         if budget.units > defer_after:

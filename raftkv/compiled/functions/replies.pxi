@@ -44,18 +44,20 @@ cdef bytes _double_text(object number):
 cdef Py_ssize_t _encoded_bytes(object reply, bint resp3, int depth=0) except -2:
     """Return how long the encoded reply will be at most. -1: it is none of the usual replies, or long."""
     cdef Py_ssize_t size, total
+    cdef int overflow
     if type(reply) is bytes:
-        size = PyBytes_Size(reply)
+        size = PyBytes_GET_SIZE(reply)
         return 1 + _digits(size) + 2 + size + 2
     if reply is OK:
         return 5
     if reply is None:
         return 3 if resp3 else 5
-    if type(reply) is int and -INTEGER_MAX <= reply <= INTEGER_MAX:
-        size = reply
-        return 1 + (size < 0) + _digits(abs(size)) + 2
+    if type(reply) is int:
+        size = PyLong_AsLongAndOverflow(reply, &overflow)
+        return -1 if overflow or not -INTEGER_MAX <= size <= INTEGER_MAX else 1 + (size < 0) + _digits(abs(size)) + 2
     if type(reply) is Encoded:
-        size = PyBytes_Size(reply.data) if type(reply.data) is bytes else -1
+        data = reply.data
+        size = PyBytes_GET_SIZE(data) if type(data) is bytes else -1
         return size if size <= SHORT_VALUE_BYTES_MAX else -1
     if type(reply) is Simple:
         return PyBytes_Size(_status_of(reply))
@@ -134,9 +136,9 @@ cdef char *_put(char *out, object reply, bint resp3) except NULL:
     """Write the encoded reply, which has at most `_encoded_bytes`, and return the position behind it."""
     cdef Py_ssize_t size
     if type(reply) is bytes:
-        size = PyBytes_Size(reply)
+        size = PyBytes_GET_SIZE(reply)
         out = _put_header(out, c'$', size)
-        memcpy(out, PyBytes_AsString(reply), size)
+        memcpy(out, PyBytes_AS_STRING(reply), size)
         out[size] = c'\r'
         out[size + 1] = c'\n'
         return out + size + 2
@@ -219,10 +221,10 @@ cdef bytes _encode(list replies, Py_ssize_t start, Py_ssize_t stop, bint resp3):
         if size < 0 or total > REPLIES_BYTES_MAX:
             return None
     encoded = PyBytes_FromStringAndSize(NULL, total)
-    cdef char *out = PyBytes_AsString(encoded)
+    cdef char *out = PyBytes_AS_STRING(encoded)
     for at in range(start, stop):
         out = _put(out, replies[at], resp3)
-    size = out - PyBytes_AsString(encoded)
+    size = out - PyBytes_AS_STRING(encoded)
     return encoded if size == total else encoded[:size]
 
 
@@ -236,7 +238,7 @@ def encode_separately(list replies not None, bint resp3):
     shares = []
     for at in range(len(replies)):
         reply = replies[at]
-        is_long = type(reply) is bytes and PyBytes_Size(reply) > SHORT_VALUE_BYTES_MAX
+        is_long = type(reply) is bytes and PyBytes_GET_SIZE(reply) > SHORT_VALUE_BYTES_MAX
         share = None if is_long else _encode(replies, at, at + 1, resp3)
         if share is None:
             return shares + python["encode_separately"](replies[at:], resp3)

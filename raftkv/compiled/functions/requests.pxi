@@ -18,7 +18,7 @@ cdef bytes _command_name(const char *data, Py_ssize_t size):
     for at in range(size):
         slot = (31 * slot + <unsigned char>data[at]) % NAME_SLOTS
     cdef bytes name = _recent_names[slot]
-    if size != PyBytes_Size(name) or memcmp(data, PyBytes_AsString(name), size):
+    if size != PyBytes_GET_SIZE(name) or memcmp(data, PyBytes_AS_STRING(name), size):
         name = PyBytes_FromStringAndSize(data, size)
         _recent_names[slot] = name
     return name
@@ -52,12 +52,12 @@ cdef list _read_command(const char *data, Py_ssize_t *position, Py_ssize_t end):
     at = _after_header(data, position[0], end, c'*', ARGS_MAX, &count)
     if at < 0 or count == 0:
         return None
-    argv = []
+    cdef list argv = [None] * count
     for number in range(count):
         at = _after_header(data, at, end, c'$', ARG_BYTES_MAX, &size)
         if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
             return None
-        argv.append(PyBytes_FromStringAndSize(data + at, size) if number else _command_name(data + at, size))
+        argv[number] = PyBytes_FromStringAndSize(data + at, size) if number else _command_name(data + at, size)
         at += size + 2
     position[0] = at
     return argv
@@ -66,8 +66,13 @@ cdef list _read_command(const char *data, Py_ssize_t *position, Py_ssize_t end):
 def _parse_window(window, list commands not None):
     if type(window) is not bytes:
         return python["_parse_window"](window, commands)
-    cdef const char *data = PyBytes_AsString(window)
-    cdef Py_ssize_t at = 0, end = PyBytes_Size(window)
+    return _read_commands(window, commands)
+
+
+cdef Py_ssize_t _read_commands(bytes window, list commands) except -1:
+    """Append the usual commands at the start of `window`, and return how many bytes they have."""
+    cdef const char *data = PyBytes_AS_STRING(window)
+    cdef Py_ssize_t at = 0, end = PyBytes_GET_SIZE(window)
     while at < end:
         argv = _read_command(data, &at, end)
         if argv is None:
@@ -77,10 +82,10 @@ def _parse_window(window, list commands not None):
 
 
 def _short_arguments(given, Py_ssize_t position, Py_ssize_t count_max, list found not None):
-    if type(given) is not bytes or not 0 <= position <= PyBytes_Size(given):
+    if type(given) is not bytes or not 0 <= position <= PyBytes_GET_SIZE(given):
         return python["_short_arguments"](given, position, count_max, found)
-    cdef const char *data = PyBytes_AsString(given)
-    cdef Py_ssize_t at, size = 0, end = PyBytes_Size(given)
+    cdef const char *data = PyBytes_AS_STRING(given)
+    cdef Py_ssize_t at, size = 0, end = PyBytes_GET_SIZE(given)
     for _ in range(count_max):
         at = _after_header(data, position, end, c'$', ARG_BYTES_MAX, &size)
         if at < 0 or end - at < size + 2 or data[at + size] != c'\r' or data[at + size + 1] != c'\n':
@@ -91,7 +96,7 @@ def _short_arguments(given, Py_ssize_t position, Py_ssize_t count_max, list foun
 
 
 def whole_commands(data):
-    if type(data) is not bytes or PyBytes_Size(data) > ARG_BYTES_MAX:
+    if type(data) is not bytes or PyBytes_GET_SIZE(data) > ARG_BYTES_MAX:
         return python["whole_commands"](data)
     commands = []
-    return commands if _parse_window(data, commands) == PyBytes_Size(data) and commands else None
+    return commands if _read_commands(data, commands) == PyBytes_GET_SIZE(data) and commands else None

@@ -4,8 +4,6 @@ Every member does this, however it was started. It has opened its ports and its 
 leaves the files to Redis.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os.path

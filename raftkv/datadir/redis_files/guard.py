@@ -3,8 +3,6 @@
 From version 7.0 on, Redis reads the manifest at every start, even with `appendonly no`. It prints the line, and exits.
 """
 
-from __future__ import annotations
-
 import os.path
 from typing import Final
 

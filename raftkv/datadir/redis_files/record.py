@@ -4,8 +4,6 @@ It is written before the rename that makes it true, and removed once its files a
 data directory, because volumes get copied.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os
@@ -29,7 +27,7 @@ def load_record(files: Files, data_dir: str) -> FileRecord:
         return FileRecord()
     try:
         record = msgspec.convert(json.loads(files.read_whole(f"{data_dir}/{RECORD}")), FileRecord)
-    except (ValueError, msgspec.ValidationError):
+    except ValueError, msgspec.ValidationError:
         return FileRecord(written={})
     return _with_paths(record, lambda path: os.path.normpath(os.path.join(os.path.realpath(data_dir), path)))
 

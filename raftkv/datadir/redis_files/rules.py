@@ -5,8 +5,6 @@
 - No file that Redis has written is deleted. It is set aside, or stays and prevents the start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple

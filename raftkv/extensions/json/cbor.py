@@ -1,7 +1,5 @@
 """Reads the CBOR in which Redis 8.8 saves documents. Only `raftkv import` does, so it need not be deterministic."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from math import isfinite
@@ -25,7 +23,7 @@ _BFLOAT16_ARRAY: Final = 0x10000
 
 
 def cbor_to_text(data: bytes) -> bytes:
-    """Raises Refused."""
+    """Convert a document from CBOR to JSON text. Raises Refused."""
     converter = _Converter()
     converter.allowance.check_size(len(data))
     try:

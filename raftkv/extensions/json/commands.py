@@ -4,8 +4,6 @@ With JSONPath, most reply with an array that has a result for each match, or nul
 legacy path, a read replies with the result for the first match, and a write with that for the last one it has changed.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from contextlib import suppress
@@ -357,7 +355,10 @@ def arrindex(db: DatabaseHandle, key: bytes, path: bytes, value: bytes, start: i
 
 
 def _draft_if_exists(db: DatabaseHandle, key: bytes, path: bytes, *, shrinks: bool = False) -> Draft | None:
-    """`shrinks`: the edit is allowed even if the document exceeds the settings, which may have been lowered."""
+    """Begin an edit at `path` in the document at `key`. Return None if the key is missing.
+
+    `shrinks`: the edit is allowed even if the document exceeds the settings, which may have been lowered.
+    """
     allowance = _widest_allowance(db) if shrinks else _allowance(db)
     compiled, document = _path(path, allowance), db.get(key, Document)
     return None if document is None else Draft(document, compiled, allowance)

@@ -1,7 +1,5 @@
 """The stored type: immutable MessagePack, which takes a quarter of the memory of Python objects."""
 
-from __future__ import annotations
-
 from typing import Any, Final, Self
 
 from raftkv import Refused
@@ -20,14 +18,14 @@ class Document:
 
     @classmethod
     def from_text(cls, text: bytes, allowance: Allowance) -> Self:
-        """Raises Refused."""
+        """Parse JSON text within the limits. Raises Refused."""
         packed = text_to_packed(text, allowance)
         allowance.check_size(len(packed))
         return cls(packed)
 
     @classmethod
     def from_value(cls, value: Any, allowance: Allowance) -> Self:
-        """Raises Refused."""
+        """Pack a decoded value within the limits. Raises Refused."""
         check_limits(to_text(value), allowance)
         packed = pack(value)
         allowance.check_size(len(packed))

@@ -1,7 +1,5 @@
 """Changes to a decoded copy of a document. Nothing is stored until they have all succeeded."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -11,7 +9,7 @@ from raftkv.extensions.json.limits import Allowance
 from raftkv.extensions.json.paths import CONTAINERS, NUMBERS, Path, PathMatch, values_at
 from raftkv.extensions.json.text import count_values, parse, to_text
 
-_DELETED: Final = object()
+_DELETED: Final = sentinel("_DELETED")
 _ARGUMENT_COST: Final = 4
 
 

@@ -1,7 +1,5 @@
 """The limits of JSON, and the cost of a command. A cost unit is about a microsecond."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final
@@ -39,7 +37,8 @@ _may_have_many_matches: Final = re.compile(rb"[*?:,]|\.\.").search
 
 
 def cost_bound(argv: list[bytes], value_bytes: int) -> int | None:
-    """See `Extension`. If a path has one match, a pass over a text or a document costs at most a unit per byte."""
+    """Return an upper bound on a command's cost, or None if only a dry run can tell (see `Extension`). If a path has
+    one match, a pass over a text or a document costs at most a unit per byte."""
     name = argv[0].lower()
     if name in (b"json.arrindex", b"json.mget", b"json.mset") or (name == b"json.get" and len(argv) > 3):
         return None
@@ -80,7 +79,10 @@ class Allowance:
         self._reply_bytes = 0
 
     def spend(self, units: int, already_charged: int = 0) -> None:
-        """`already_charged`: further units, which the server has counted in `get` or will count in `put`."""
+        """Count work, and refuse the command once its allowance is exceeded.
+
+        `already_charged`: further units, which the server has counted in `get` or will count in `put`.
+        """
         self._charge(units)
         self._cost_left -= units + already_charged
         if self._cost_left < 0:

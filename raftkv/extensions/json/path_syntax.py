@@ -11,8 +11,6 @@
 The patterns match bytes, so they do not depend on the Unicode version of Python.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
@@ -37,7 +35,7 @@ _AS_IN_JSON: Final = {b"\\'": b"'", b'"': b'\\"'}
 
 @lru_cache(256)
 def compile_path(text: bytes, is_revised: bool = False) -> Path:
-    """`is_revised`: see `Path`. Raises Refused."""
+    """Parse a path in either syntax. `is_revised`: see `Path`. Raises Refused."""
     if len(text) > PATH_BYTES_MAX:
         raise Refused(f"ERR a JSON path can have at most {PATH_BYTES_MAX} bytes", is_limit=True)
     full = _with_root(text)

@@ -1,7 +1,5 @@
 """Finds the matches of a path in a decoded document, within a limit of steps."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
@@ -97,7 +95,9 @@ Operand = Callable[[Traversal, Any], list[Any]]
 
 
 class Path(msgspec.Struct, frozen=True):
-    """text: as errors show it.
+    """A parsed JSON path.
+
+    text: as errors show it.
     is_legacy: whether it was written without ``$``.
     keys: its names and indexes, if it has no other selectors. Such a path is *static*.
     is_revised: as in Redis, an index before an array's start means 0, =~ exists, and a comparison holds if it does for
@@ -115,7 +115,7 @@ class Path(msgspec.Struct, frozen=True):
         return not self.selectors
 
     def matches(self, root: Any, allowance: Allowance | None = None) -> list[PathMatch]:
-        """Raises Refused after too many steps."""
+        """Return the path's matches in a decoded document. Raises Refused after too many steps."""
         traversal = Traversal(root, self.is_revised)
         try:
             return traversal.follow(self.selectors, root)

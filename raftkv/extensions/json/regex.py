@@ -4,8 +4,6 @@ Writes use paths, so the result and the cost must be the same on all members. No
 Unicode tables of all depend on their versions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import chain
 from typing import Final, NamedTuple
@@ -33,7 +31,10 @@ class _NfaState(NamedTuple):
 
 
 class _DfaState(NamedTuple):
-    """before: stands for the previous character, as far as anchors can tell characters apart."""
+    """A state of the DFA: the NFA states that are active together.
+
+    before: stands for the previous character, as far as anchors can tell characters apart.
+    """
 
     nfa_states: frozenset[int]
     before: str

@@ -3,8 +3,6 @@
 Classes and case folding know only the characters of Unicode 3.2, whose database is the same in every Python.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -27,7 +25,10 @@ class CharacterClass(NamedTuple):
 
 
 class Anchor(NamedTuple):
-    """holds: takes the characters before and after a position, which are empty at the ends of the string."""
+    """A condition on a position, such as `^`.
+
+    holds: takes the characters before and after a position, which are empty at the ends of the string.
+    """
 
     holds: Callable[[str, str], bool]
 
@@ -92,7 +93,7 @@ _RANGE: Final = re.compile(r"-(?![\]-])")
 
 
 def parse_regex(pattern: str) -> Alternation:
-    """Raises Refused."""
+    """Return the syntax tree of a regular expression. Raises Refused."""
     return _Parser(pattern).regex()
 
 
@@ -122,7 +123,7 @@ class _Parser:
         return Alternation(branches)
 
     def _atom(self, depth: int) -> RegexNode | None:
-        """None: it only sets flags."""
+        """Parse a group, an anchor or a character class. None: it only sets flags."""
         outer_flags = self._flags
         if flags := self._match(_FLAGS):
             self._flags = outer_flags.union(flags[1]).difference(flags[2] or "")

@@ -4,8 +4,6 @@ A script can store an error message, so it must be the same on all members. The 
 Python's `json` differ between their versions.
 """
 
-from __future__ import annotations
-
 import re
 from math import isfinite
 from typing import Final

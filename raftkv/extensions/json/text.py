@@ -1,7 +1,5 @@
 """Parses, measures and writes JSON text. A decoded value consists of dict, list, str, int, float, bool and None."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import accumulate
 from math import isfinite
@@ -44,7 +42,7 @@ _decode_long_exponents: Final = msgspec.json.Decoder(float_hook=_finite).decode
 
 
 def parse(text: bytes, allowance: Allowance) -> Any:
-    """Raises Refused."""
+    """Decode JSON text within the limits. Raises Refused."""
     return unpack(text_to_packed(text, allowance))
 
 
@@ -62,7 +60,7 @@ def text_to_packed(text: bytes, allowance: Allowance) -> bytes:
         except OverflowError:
             allowance.spend(count_values(text))
             return pack(_with_doubles(value))
-    except (msgspec.DecodeError, ValueError, OverflowError):
+    except msgspec.DecodeError, ValueError, OverflowError:
         raise _invalid(text, allowance) from None
 
 

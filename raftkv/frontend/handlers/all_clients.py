@@ -4,8 +4,6 @@ Each command has a handler for the member that receives it, and a part that ever
 only clients of the receiving member involves no other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -14,7 +12,7 @@ from raftkv.commands.refusals import SYNTAX, Refused, wrong_words
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply, Verbatim
 from raftkv.frontend.client_filters import FILTERS, Selection, select
 from raftkv.frontend.descriptions import line
-from raftkv.frontend.frontend import ClientState, Frontend
+from raftkv.frontend.frontend import MUST_NOT_WAIT, ClientState, Frontend
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.other_members import OtherMembers
 from raftkv.frontend.parts.blocking.clients import Unblocker
@@ -44,6 +42,7 @@ def execute_for_peer(frontend: Frontend, argv: list[bytes]) -> Steps[Reply]:
             return _kill(_to_kill(frontend, argv, None).clients, None)
         case [b"pause", _, *_]:
             _pausing(frontend, argv)()
+            return (yield from _end_of_writes(frontend)) or OK
         case [b"unpause"]:
             frontend.pause.end()
         case [b"unblock", _, *_]:
@@ -157,12 +156,28 @@ def _kill(victims: list[ClientState], asker: ClientState | None) -> int:
 
 @command("client|pause", -3, "admin noscript loading stale")
 def pause(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    return _at_all_members(client, argv, _pausing(client.frontend, argv), "paused")
+    """OK means that the earlier writes of all members have ended, so that the data can be copied."""
+    frontend = client.frontend
+    begin = _pausing(frontend, argv)
+    has_writes = bool(frontend.unsettled_pops) or any(each is not client for each in frontend.pause.find_writers())
+    if has_writes and not client.may_wait:
+        return MUST_NOT_WAIT
+    others = OtherMembers(client, argv)
+    begin()
+
+    def steps() -> Steps[Reply]:
+        error = yield from _end_of_writes(frontend)
+        yield from others.wait()
+        return next(iter(others.errors), None) or _failure(others, "paused") or error or OK
+
+    return others.answer_with(steps()) if has_writes or others.awaited else _failure(others, "paused") or OK
 
 
 @command("client|unpause", 2, "admin noscript loading stale")
 def unpause(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
-    return _at_all_members(client, argv, client.frontend.pause.end, "unpaused")
+    others = OtherMembers(client, argv)
+    client.frontend.pause.end()
+    return others.answer(lambda: _failure(others, "unpaused") or OK)
 
 
 def _pausing(frontend: Frontend, argv: list[bytes]) -> Callable[[], None]:
@@ -175,10 +190,26 @@ def _pausing(frontend: Frontend, argv: list[bytes]) -> Callable[[], None]:
     return partial(frontend.pause.begin, frontend.now_ms() + timeout_ms_in(argv[2]), stops_reads=mode == b"all")
 
 
-def _at_all_members(client: ClientState, argv: list[bytes], execute: Callable[[], None], verb: str) -> Reply | NoReply:
-    others = OtherMembers(client, argv)
-    execute()
-    return others.answer(lambda: others.failure(f"{verb} {counted(1 + len(others.answers), 'member')}") or OK)
+def _end_of_writes(frontend: Frontend) -> Steps[Error | None]:
+    """Wait for the writes that this member has in flight. Return an error if one of them may still be executed."""
+    due_ms = frontend.now_ms() + frontend.settings.raft.request_timeout_ms
+    unknown_before, writers = frontend.stats.commands_unknown, list(frontend.pause.writers)
+    while (writers := list(filter(frontend.pause.is_writing, writers))) or frontend.unsettled_pops:
+        if frontend.now_ms() >= due_ms:
+            return _writes_not_ended(frontend)
+        yield PAUSE
+    return _writes_not_ended(frontend) if frontend.stats.commands_unknown > unknown_before else None
+
+
+def _writes_not_ended(frontend: Frontend) -> Error:
+    return Error(
+        f"ERR the pause has begun, but earlier writes at member {frontend.settings.node.id} have not ended, and may"
+        " still change the data. Repeat the command"
+    )
+
+
+def _failure(others: OtherMembers, verb: str) -> Error | None:
+    return others.failure(f"{verb} {counted(1 + len(others.answers), 'member')}")
 
 
 # ---- CLIENT UNBLOCK

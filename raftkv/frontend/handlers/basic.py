@@ -1,7 +1,5 @@
 """PING, ECHO, QUIT, SELECT, TIME, LOLWUT and DEBUG."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer

@@ -4,8 +4,6 @@
 `frontend/descriptions.py` has the line of CLIENT LIST and CLIENT INFO.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import SYNTAX
@@ -57,7 +55,7 @@ def set_info(client: ClientState, argv: list[bytes]) -> Reply:
 
 @command("client|capa", -3, "noscript loading stale")
 def capabilities(client: ClientState, argv: list[bytes]) -> Reply:
-    """Only noted for CLIENT LIST: `client.routing` decides whether a member redirects."""
+    """Note the client's capabilities, only for CLIENT LIST: `client.routing` decides whether a member redirects."""
     if b"redirect" in map(bytes.lower, argv[2:]):
         client.capabilities = b"r"
     return OK

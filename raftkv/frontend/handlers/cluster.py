@@ -10,8 +10,6 @@ With `client.routing = "forward"`, every member serves everything, and clients n
 are then refused, as by a Redis without a cluster. Only those that help to plan a move work with several shards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

@@ -7,8 +7,6 @@ nobody is delayed by more than a slice. A million keys take about a second and a
 The walk covers the keys that existed when it began, and leaves out those that are gone when it reaches them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import islice
@@ -41,7 +39,7 @@ _MEASURED: Final = {
 
 
 def slot_in(arg: bytes) -> int:
-    """Raises Refused."""
+    """Parse a slot number. Raises Refused."""
     slot = parse_integer(arg)
     if slot is None or not 0 <= slot < SLOTS:
         raise Refused(Error("ERR Invalid or out of range slot"))
@@ -126,20 +124,20 @@ class KeyWalk:
 
     def begin(self, answer: Callable[[], Reply]) -> Reply | NoReply:
         """Reply with `answer()` when the walk is over. Return the result from a handler."""
-        reply = self.client.answer_when(lambda: answer() if self._go_on() else NO_REPLY)
+        reply = self.client.answer_when(lambda: answer() if self._scan_slice() else NO_REPLY)
         if reply is MUST_NOT_WAIT and self.client.frontend.key_walker is self.client:
             # Nobody continues this walk, and the next one would wait until the client is gone.
             self.client.frontend.key_walker = None
         return reply
 
-    def _go_on(self) -> bool:
+    def _scan_slice(self) -> bool:
         """Look through one slice. Returns whether it was the last."""
         frontend = self.client.frontend
         if frontend.key_walker is not self.client:
             if frontend.key_walker is not None and not frontend.key_walker.closed:
                 return False
             frontend.key_walker = self.client
-            self._left = frontend.replica.machine_view.list_keys(DATABASE)
+            self._left = frontend.replica.machine_info.list_keys(DATABASE)
         keys = list(islice(self._left, SLICE_KEYS))
         self._look_at(keys)
         is_over = len(keys) < SLICE_KEYS or len(self.found) == self._limit
@@ -148,7 +146,7 @@ class KeyWalk:
         return is_over
 
     def _look_at(self, keys: list[bytes]) -> None:
-        slot, existing_keys = self._slot, self.client.frontend.replica.machine_view.existing_keys
+        slot, existing_keys = self._slot, self.client.frontend.replica.machine_info.existing_keys
         if slot is None:
             self.counts.update(map(hash_slot, existing_keys(DATABASE, keys)))
             return

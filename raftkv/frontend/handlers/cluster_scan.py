@@ -8,18 +8,12 @@ cursor of SCAN. It ends the range before the first slot that it lacks, and the n
 key, but some may come twice.
 """
 
-from __future__ import annotations
-
 import re
-from binascii import crc_hqx
-from functools import cache
-from itertools import product
-from string import ascii_letters, digits
 from typing import Final
 
 from raftkv.commands.command import READ
 from raftkv.commands.failures import CURSOR_MOVING
-from raftkv.commands.keys import SLOTS, hash_slot
+from raftkv.commands.keys import SLOTS, hash_slot, tag_of
 from raftkv.commands.refusals import SYNTAX, Refused
 from raftkv.commands.replies import Error, Reply
 from raftkv.frontend.access import moved_to_owner
@@ -55,7 +49,7 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return INVALID_CURSOR
     if only is not None:
         first = last = only
-    if b"scan" not in frontend.replica.machine_view.commands:
+    if b"scan" not in frontend.replica.machine_info.commands:
         return [b"0", []]
     groups, position = frontend.replica.groups, cursor[3] or b"0"
     table = groups.table
@@ -80,7 +74,7 @@ def cluster_scan(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
 
     scan = [b"SCAN", position, *options]
     owner = groups.owner_of(DATABASE)
-    has_whole_range = client.db == DATABASE and owner.is_spread and not owner.prefixes  # prefixes put a slot anywhere
+    has_whole_range = client.db == DATABASE and owner.is_sharded and not owner.prefixes  # prefixes put a slot anywhere
     envelope = Envelope(scan, shard=groups.number if has_whole_range else None)
     return ForMachine(READ, envelope.encode(), translate, frontend.replica.keys.cost_of(scan, client.db) or 0)
 
@@ -104,16 +98,3 @@ def _read_options(args: list[bytes]) -> tuple[list[bytes], int | None]:
 
 def _cursor(first: int, last: int, position: bytes) -> bytes:
     return b"%d-{%b}-%b" % (SLOTS - 1 - last, tag_of(first), position)
-
-
-def tag_of(slot: int) -> bytes:
-    """Return four letters or digits that have this slot. The checksum is linear, so one half tells the other."""
-    halves = _halves()
-    wanted = ((half, slot ^ crc_hqx(half + bytes(2), 0) % SLOTS) for half in halves.values())
-    return next(half + halves[rest] for half, rest in wanted if rest in halves)
-
-
-@cache
-def _halves() -> dict[int, bytes]:
-    """Slot -> two letters or digits that have it, for about a quarter of the slots."""
-    return {hash_slot(half): half for half in map(bytes, product((digits + ascii_letters).encode(), repeat=2))}

@@ -4,8 +4,6 @@ Key specs and arguments are plain mappings there. What remains is to choose the 
 list: flags, categories and the like are sets of status lines, others are arrays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import Any, Final
@@ -72,9 +70,9 @@ def list_(client: ClientState, argv: list[bytes]) -> Reply:
 
 
 def _filtered(frontend: Frontend, specs: list[Command], kind: bytes, value: bytes) -> list[Command]:
-    """Raises Refused."""
+    """Apply the FILTERBY option of COMMAND LIST. Raises Refused."""
     if kind == b"module":
-        named = [each for each in frontend.replica.machine_view.extensions.in_force if each.module[0].encode() == value]
+        named = [each for each in frontend.replica.machine_info.extensions.in_force if each.module[0].encode() == value]
         return [spec for each in named for spec in specs if spec.name.encode() in each.commands]
     if kind == b"aclcat":
         category = "@" + value.decode("utf-8", "replace").lower()
@@ -99,7 +97,7 @@ def get_keys_and_flags(client: ClientState, argv: list[bytes]) -> Reply:
 
 
 def _find_keys(client: ClientState, argv: list[bytes]) -> list[tuple[bytes, list[str]]]:
-    """Raises Refused."""
+    """Return the keys of the command `argv`, each with its flags. Raises Refused."""
     spec = client.frontend.commands.find(argv)
     if spec is None:
         raise Refused(NO_SUCH_COMMAND)
@@ -110,6 +108,8 @@ def _find_keys(client: ClientState, argv: list[bytes]) -> list[tuple[bytes, list
         raise Refused(NO_KEYS)
     if not spec.takes(len(argv)):
         raise Refused(WRONG_COUNT)
+    if spec.name == "pfmerge" and len(argv) == 2:  # its key spec for the sources demands at least one
+        return [(argv[1], spec.key_specs[0]["flags"])]
     keys = keys_of(spec, argv)
     if keys is None:
         raise Refused(UNCLEAR_KEYS)

@@ -1,7 +1,5 @@
 """How CONFIG SET reads a client's text: Redis's units, ranges and errors."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Mapping

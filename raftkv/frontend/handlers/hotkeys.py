@@ -1,7 +1,5 @@
 """HOTKEYS: the keys that cost this member most time or bytes. `parts/usage.py` counts them."""
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import groupby
 from typing import Final
@@ -20,13 +18,13 @@ command: Final = LocalSpecs("server")
 
 
 _NUMBERS: Final = {
-    b"METRICS": (2, "METRICS count must be > 0 and <= 2"),
-    b"COUNT": (64, "COUNT must be between 1 and 64"),
-    b"DURATION": (1_000_000, "DURATION must be between 1 and 1000000"),
-    b"SAMPLE": (2**31 - 1, "SAMPLE ratio must be positive"),
-    b"SLOTS": (SLOTS, f"SLOTS count must be between 1 and {SLOTS}"),
+    b"METRICS": (1, 2, "METRICS count must be > 0 and <= 2"),
+    b"COUNT": (1, 64, "COUNT must be between 1 and 64"),
+    b"DURATION": (0, 1_000_000, "DURATION must be between 0 and 1000000"),
+    b"SAMPLE": (1, 2**31 - 1, "SAMPLE ratio must be positive"),
+    b"SLOTS": (1, SLOTS, f"SLOTS count must be between 1 and {SLOTS}"),
 }
-"""Option of START -> the highest number after it, and the error for a wrong one."""
+"""Option of START -> the lowest and the highest number after it, and the error for a wrong one."""
 
 
 def _refused(reason: str) -> Refused:
@@ -48,8 +46,8 @@ def start(client: ClientState, argv: list[bytes]) -> Reply:
             return SYNTAX
         if option == b"SLOTS":
             _check_may_choose_slots(client, run)
-        number, (highest, reason) = parse_integer(left.popleft()), _NUMBERS[option]
-        if number is None or not 1 <= number <= highest:
+        number, (lowest, highest, reason) = parse_integer(left.popleft()), _NUMBERS[option]
+        if number is None or not lowest <= number <= highest:
             raise _refused(reason)
         if option == b"METRICS":
             run.metrics = _take_metrics(left, number)

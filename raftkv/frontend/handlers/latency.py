@@ -1,7 +1,5 @@
 """SLOWLOG, COMMANDLOG and LATENCY: what has taken long on this member, or was large."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 
@@ -45,7 +43,8 @@ def _entries(log: CommandLog, count: int, args_max: int | None = None) -> Reply:
 
 
 def _log_of(client: ClientState, kind: list[bytes]) -> CommandLog:
-    """`kind`: the last argument of COMMANDLOG. SLOWLOG has none. Raises Refused."""
+    """Return the log that a command asks for. `kind`: the last argument of COMMANDLOG. SLOWLOG has none. Raises
+    Refused."""
     slow, usage = client.frontend.latency.slow_log, client.frontend.usage
     logs = {b"slow": slow, b"large-request": usage.large_requests, b"large-reply": usage.large_replies}
     log = logs.get(kind[0].lower()) if kind else slow

@@ -3,8 +3,6 @@
 As in Redis, HELLO changes nothing unless all its options are right. Of a repeated option, the last one counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

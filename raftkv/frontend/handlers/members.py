@@ -4,8 +4,6 @@ Changes of the members go to the leader, whichever member is asked (`replica/par
 they are committed. They name the state that is wanted, so repeating them is harmless.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """MONITOR: shows the commands of the clients of this member (`frontend/parts/monitors.py`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.replies import OK, Reply

@@ -1,7 +1,5 @@
 """RAFT.OUTBOX: lists and discards pending durable effects. Followers redirect, because only the leader runs effects."""
 
-from __future__ import annotations
-
 from operator import itemgetter
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """PUBLISH, SPUBLISH and PUBSUB. The subscribers of all members get the messages, and count in all replies."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -5,8 +5,6 @@ so that many members (minus one) are there at once. WAIT for more members asks w
 write on its disk. Only the leader knows that, so a follower asks it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -6,10 +6,9 @@ for the master waits for a leader as long as a command does (`when_led`). Then t
 client asks the next sentinel.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.addresses import join_address
 from raftkv.commands.replies import Error, NullArray, Reply, Simple, printable
 from raftkv.frontend.cluster_view import PeerView, host_and_port, known_peers, node_id, own_view, peers, when_led
 from raftkv.frontend.frontend import ClientState, Frontend
@@ -17,7 +16,6 @@ from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.parts.pubsub.leader_watch import DOWN_AFTER_MS
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.redis.handlers.arguments import integer
-from raftkv.settings import join_address
 
 command: Final = LocalSpecs("sentinel")
 
@@ -113,8 +111,11 @@ def _sentinel(frontend: Frontend, peer: PeerView) -> Fields:
 
 
 def _instance(frontend: Frontend, name: str, member: int, kind: str, silence_ms: int | None) -> Fields:
-    """silence_ms: the time since this member has heard the other one. None: it is not connected. Members send something
-    all the time, so any message counts as the answer to a ping."""
+    """Describe a member in Sentinel's fields.
+
+    silence_ms: the time since this member has heard the other one. None: it is not connected. Members send something
+    all the time, so any message counts as the answer to a ping.
+    """
     host, port = host_and_port(frontend.client_address_of(member))
     flags = f"s_down,{kind}" if frontend.publishing.leader_watch.is_down(member) else kind
     return {

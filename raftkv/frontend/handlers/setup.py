@@ -10,13 +10,12 @@ decided.
 The file CLUSTER is written first, so a member that is killed in between knows where it belongs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 
 import msgspec
 
+from raftkv.addresses import split_address
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.failures import NO_CLUSTER
 from raftkv.commands.replies import Error, Reply, printable
@@ -24,7 +23,6 @@ from raftkv.frontend.frontend import ClientState
 from raftkv.frontend.no_reply import NO_REPLY, NoReply
 from raftkv.frontend.specs import LocalSpecs
 from raftkv.runtime.joining.cluster_setup import SetupRequest
-from raftkv.settings import split_address
 
 command: Final = LocalSpecs("server", in_transaction="refused")
 

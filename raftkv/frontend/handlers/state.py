@@ -1,7 +1,5 @@
 """RAFT.STATE: the fields and rows of a `Machine`. It shows this member's own state, also if that has diverged."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import SYNTAX
@@ -17,7 +15,7 @@ NO_FIELDS: Final = Error("ERR only a raftkv.Machine has fields. For Redis keys, 
 
 @command("raft.state", -1, "admin noscript stale")
 def state(client: ClientState, argv: list[bytes]) -> Reply:
-    browser = client.frontend.replica.machine_view.browser
+    browser = client.frontend.replica.machine_info.browser
     if browser is None:
         return NO_FIELDS
     if len(argv) == 1:

@@ -4,8 +4,6 @@ As in Redis, these commands have no reply but a message for each name, and RESP2
 only a few other commands (`while_subscribed`). In a transaction, the messages take the place of the reply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 from typing import Final
@@ -64,7 +62,7 @@ def _subscribing(kind: NameKind) -> Callable[[ClientState, list[bytes]], Reply |
             refusal = refusal or client.account.refusal(argv) or _too_many_at_once(len(argv) - 1)
         if refusal is not None:
             return refusal
-        client.subscriptions = mine
+        client.subscriptions, client.has_subscribed = mine, True
         # As in Redis, CLIENT REPLY SKIP hides neither these messages nor the next reply.
         client.hidden_replies = min(client.hidden_replies, 0)
         client.frontend.publishing.leader_watch.look()
@@ -127,7 +125,7 @@ def _too_many_at_once(names: int) -> Error | None:
 def _told(client: ClientState, argv: list[bytes], messages: list[Push], *, has_more: bool) -> Reply | NoReply:
     """Send the messages about the first names of a command, and remove these names from it."""
     data = b"".join([encode(message, client.resp3) for message in messages])
-    client.weigh()
+    client.update_memory_usage()
     if not client.may_wait:
         return Encoded(data)
     client.send_message(data)

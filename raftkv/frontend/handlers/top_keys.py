@@ -1,8 +1,6 @@
 """RAFT.TOPKEYS: this member's hot and big keys. `parts/top_keys.py` finds them, and `health/top_keys.py` merges the
 replies of all members."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer
@@ -26,13 +24,13 @@ PERMISSIONS_CHANGED: Final = Error("ERR the permissions of this user changed dur
 @command("raft.topkeys", -3, "admin noscript")
 def top_keys(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     frontend, rights = client.frontend, client.account.rights
-    machine_view = frontend.replica.machine_view
+    machine_info = frontend.replica.machine_info
     duration_ms = _number("milliseconds", argv[1], DURATION_MS_MAX)
     count = _number("count", argv[2], COUNT_MAX)
     options = [option.upper() for option in argv[3:]]
     if options not in ([], [b"BIG"]):
         return SYNTAX
-    if not machine_view.can_have_groups:
+    if not machine_info.can_have_groups:
         return NO_KEYS
     if frontend.top_keys.client is not None:
         return IN_PROGRESS
@@ -41,7 +39,7 @@ def top_keys(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
         return rights is None or rights.may_read(db, key)
 
     sampler = KeySampler(frontend.commands.find, may_read)
-    scan = BigKeyScan(machine_view.key_sizes(), count, may_read) if options else None
+    scan = BigKeyScan(machine_info.key_sizes(), count, may_read) if options else None
     began_ms = frontend.now_ms()
     frontend.top_keys.start(client, sampler)
 

@@ -1,7 +1,5 @@
 """The subcommands of CLIENT for client-side caching. `frontend/parts/tracking.py` does the work."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import SYNTAX
@@ -60,7 +58,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
         return OK
     if argv[2].lower() != b"on":
         return SYNTAX
-    if not client.frontend.replica.machine_view.reports_changes:
+    if not client.frontend.replica.machine_info.reports_changes:
         return REPORTS_NO_CHANGES
     before = client.tracking
     refusal = _mode_refusal(modes, prefixes, before)
@@ -80,7 +78,7 @@ def track(client: ClientState, argv: list[bytes]) -> Reply:
 
 def _may_sign(client: ClientState) -> bool:
     """Whether all members understand the internal command ONBEHALF."""
-    return client.frontend.replica.machine_view.knows_origins
+    return client.frontend.replica.machine_info.knows_origins
 
 
 def _mode_refusal(modes: set[str], prefixes: list[bytes], before: Tracking | None) -> Error | None:

@@ -1,16 +1,17 @@
 """MULTI, EXEC, DISCARD, WATCH and UNWATCH. `frontend/transaction.py` queues the commands and executes them."""
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.commands.keys import keys_of_conditions
+from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import NULL_ARRAY, OK, Error, Reply
 from raftkv.frontend.frontend import ClientState, Transaction
 from raftkv.frontend.no_reply import NoReply
 from raftkv.frontend.specs import LocalSpecs
-from raftkv.frontend.transaction import execute, has_failed_watch, refuse_watch
+from raftkv.frontend.transaction import exec_abort, execute, has_failed_watch, refuse_watch
 from raftkv.frontend.transaction import watch as watch_keys
-from raftkv.machine.internal_commands import WATCHED_BYTES_MAX, WATCHED_KEYS_MAX
+from raftkv.machine.internal_commands import WATCHED_BYTES_MAX, WATCHED_KEYS_MAX, KeyCondition, WatchStamp
+from raftkv.redis.engine.versions import VALKEY_9_2_OPTIONS_SINCE
 
 command: Final = LocalSpecs("transactions", acl="transaction")
 
@@ -22,6 +23,13 @@ WATCH_INSIDE_MULTI: Final = Error("ERR WATCH inside MULTI is not allowed")
 ABORTED: Final = Error("EXECABORT Transaction discarded because of previous errors.")
 NO_WATCH: Final = Error(
     "ERR this state machine has no WATCH: give it a command of your own that checks and writes, which is atomic"
+)
+BAD_CONDITION: Final = Error("ERR invalid check condition syntax")
+NO_CONDITIONS: Final = Error(
+    "ERR this state machine has no conditions for EXEC: give it a command that checks and writes"
+)
+CONDITIONS_TOO_NEW: Final = Error(
+    f"ERR conditions need version {VALKEY_9_2_OPTIONS_SINCE} of the machine on every member. Finish the upgrade"
 )
 TOO_MANY_WATCHED: Final = Error(
     f"ERR a connection can watch at most {WATCHED_KEYS_MAX} keys, and {WATCHED_BYTES_MAX} bytes of their names"
@@ -36,8 +44,15 @@ def multi(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
     return OK
 
 
-@command("exec", 1, "noscript loading stale skip_slowlog", in_transaction="at once")
-def exec_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: ARG001
+@command(
+    "exec",
+    -1,
+    "noscript loading stale skip_slowlog no_mandatory_keys",
+    in_transaction="at once",
+    keys="RO access unknown: each condition names a key",
+    takes_many_words=True,
+)
+def exec_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     transaction = client.transaction
     if transaction is None:
         return EXEC_WITHOUT_MULTI
@@ -47,7 +62,29 @@ def exec_(client: ClientState, argv: list[bytes]) -> Reply | NoReply:  # noqa: A
     if has_failed_watch(client):
         client.end_transaction()
         return NULL_ARRAY
-    return execute(client, transaction)
+    try:
+        conditions = _conditions(client, argv) if len(argv) > 1 else []
+    except Refused as refused:
+        client.end_transaction()
+        return exec_abort(refused.reply)
+    return execute(client, transaction, conditions)
+
+
+def _conditions(client: ClientState, argv: list[bytes]) -> list[WatchStamp]:
+    """Read the conditions of EXEC. Raises Refused."""
+    positions, replica = keys_of_conditions(argv), client.frontend.replica
+    if positions is None:
+        raise Refused(BAD_CONDITION)
+    if not replica.machine_info.has_transactions:
+        raise Refused(NO_CONDITIONS)
+    version = replica.machine_info.version if replica.groups.routing is None else replica.groups.version_needed
+    if version < VALKEY_9_2_OPTIONS_SINCE:
+        raise Refused(CONDITIONS_TOO_NEW)
+    ends = [*positions[1:], len(argv) + 1]
+    return [
+        (client.db, argv[at], KeyCondition(argv[at - 1].upper(), *argv[at + 1 : end - 1]))
+        for at, end in zip(positions, ends, strict=True)
+    ]
 
 
 @command("discard", 1, "noscript loading stale fast allow_busy", in_transaction="at once", is_quick=True)
@@ -69,7 +106,7 @@ def discard(client: ClientState, argv: list[bytes]) -> Reply:  # noqa: ARG001
 def watch(client: ClientState, argv: list[bytes]) -> Reply | NoReply:
     if client.transaction is not None:
         return WATCH_INSIDE_MULTI
-    if not client.frontend.replica.machine_view.has_transactions:
+    if not client.frontend.replica.machine_info.has_transactions:
         refuse_watch(client)
         return NO_WATCH
     keys = argv[1:]

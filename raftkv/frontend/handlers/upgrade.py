@@ -1,7 +1,5 @@
 """RAFT.UPGRADE FINALIZE. The leader of group 1 executes it (`replica/parts/finalization.py`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import SYNTAX

@@ -14,8 +14,6 @@ backlog, too, so one counts only if it is long in relation to those clients' tim
 The kernel's listen queue can do none of this, and a proxy keeps it full of clients that have left.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import OrderedDict, deque
 from collections.abc import Callable
@@ -76,14 +74,14 @@ class _LoopLag:
         self._valid_until_ms = 0
 
     def reaches(self, limit_ms: int) -> bool:
-        """Also begins the next measurement."""
+        """Whether the lag is at least `limit_ms`. Also begins the next measurement."""
         now_ms = self._member.now_ms()
         if self._since_ms is None:
             self._since_ms = now_ms
             self._member.event_loop.call_in_turn(self)
         return now_ms - self._since_ms >= limit_ms or (self._last_lag_ms >= limit_ms and now_ms < self._valid_until_ms)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         assert self._since_ms is not None
         now_ms = self._member.now_ms()
         self._last_lag_ms, self._since_ms = now_ms - self._since_ms, None

@@ -5,8 +5,6 @@ dispatcher, also those of the machine, such as FLUSHALL. So the others cost noth
 @dangerous are counted: there is one line per second for each user and command.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 import msgspec
@@ -47,11 +45,14 @@ class AuditedCommand(msgspec.Struct, eq=False):
         return reply
 
     def end(self, outcome: str) -> None:
-        """`outcome`: "done", or why not. The line also has the last log entry that this member has applied by now."""
+        """Record the command in the audit trail. `outcome`: "done", or why not. The line also has the last log entry
+        that this member has applied by now."""
         command, user, address = self.spec.name, self.user, self.address
-        if command == "acl|setuser":
-            outcome = outcome.rpartition("': ")[2]  # the error repeats the wrong rule, which may be a password
-        fields = {"command": command, "words": self.args, "outcome": outcome, "applied": self.replica.applied}
+        args = self.args
+        if command == "acl|setuser" and outcome != "done":
+            # A wrong rule may be a password without its prefix, and the error repeats that rule.
+            args, outcome = args[:1], outcome.rpartition("': ")[2].partition(" starting at '")[0]
+        fields = {"command": command, "words": args, "outcome": outcome, "applied": self.replica.applied}
         if "@admin" in self.spec.categories:
             self.audit.write("command", user=user, address=address, **fields)
         else:  # an application may send KEYS or INFO a thousand times in a second

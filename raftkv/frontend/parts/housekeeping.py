@@ -1,8 +1,6 @@
 """What a member does whether it has clients or not: it follows the shared settings, reads new certificates,
 measures its memory, and imports numpy if a command has asked for it."""
 
-from __future__ import annotations
-
 from raftkv.frontend.part import EventHandlers, FrontendPart, PartClient
 from raftkv.portable.numpy_import import OPTIONAL_NUMPY
 from raftkv.replica.events import SettingsChanged

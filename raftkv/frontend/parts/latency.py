@@ -3,8 +3,6 @@
 The `Meter` calls this file only when a command or an event has taken longer than a limit.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
@@ -12,16 +10,14 @@ from typing import Final
 
 import msgspec
 
+from raftkv.addresses import DASHBOARD_CLIENT_NAME
 from raftkv.commands.command import Command
+from raftkv.frontend.handlers.unused_names import LOGGED_ARGS, LOGGED_BYTES, value_of
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.redaction import redacted
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.meter import NEVER_NS
 from raftkv.runtime.member import Member
-
-ARGS_MAX: Final = 32
-ARG_BYTES_MAX: Final = 128
-"""SLOWLOG keeps so much of a command, as in Redis."""
 
 SAMPLES_MAX: Final = 160
 """LATENCY keeps so many samples of each event, as in Redis."""
@@ -58,19 +54,24 @@ class LoggedCommand(msgspec.Struct, frozen=True):
 
 
 class CommandLog:
-    """The last commands that were slow or large. entries: the newest first."""
+    """The last commands that were slow or large. entries: the newest first. `redis_settings` say how much of a command
+    is kept (`Frontend.unused_settings`)."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, redis_settings: Mapping[str, str]) -> None:
         self.entries: deque[LoggedCommand] = deque()
-        self._member = member
+        self._member, self._redis_settings = member, redis_settings
         self._ids = itertools.count()
 
     def keep(self, length: int) -> None:
         self.entries = deque(itertools.islice(self.entries, length), length)
 
     def add(self, amount: int, argv: list[bytes], address: str, name: bytes) -> None:
+        if name == DASHBOARD_CLIENT_NAME:  # on a busy machine, an open page would evict the entries that it should show
+            return
         unix_s = self._member.date_us() // 1_000_000
-        self.entries.appendleft(LoggedCommand(next(self._ids), unix_s, amount, list(_shown(argv)), address, name))
+        args_max, bytes_max = (int(value_of(each, self._redis_settings)) for each in (LOGGED_ARGS, LOGGED_BYTES))
+        args = list(_shown(argv, args_max, bytes_max))
+        self.entries.appendleft(LoggedCommand(next(self._ids), unix_s, amount, args, address, name))
 
 
 class Samples(msgspec.Struct):
@@ -81,12 +82,21 @@ class Samples(msgspec.Struct):
 
 
 class Latency(FrontendPart[PartClient]):
-    """slow_log: the last slow commands of this member's clients.
-    samples: by the name of their event. Only events that have taken long at least once are there."""
+    """The records behind SLOWLOG and LATENCY.
 
-    def __init__(self, member: Member, clients: Mapping[int, PartClient], commands: Mapping[bytes, Command]) -> None:
+    slow_log: the last slow commands of this member's clients.
+    samples: by the name of their event. Only events that have taken long at least once are there.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        clients: Mapping[int, PartClient],
+        commands: Mapping[bytes, Command],
+        redis_settings: Mapping[str, str],
+    ) -> None:
         super().__init__(member)
-        self.slow_log = CommandLog(member)
+        self.slow_log = CommandLog(member, redis_settings)
         self.on_each: Callable[[list[bytes], int], None] | None = None
         """Who wants to hear of every command and its nanoseconds. Call `on_settings` after a change."""
 
@@ -133,7 +143,7 @@ class Latency(FrontendPart[PartClient]):
             self._log(argv, duration_ns, client)
 
     def _spec_of(self, command: list[bytes]) -> Command | None:
-        """None: it is an internal command."""
+        """Return the spec of a command, or None for an internal one."""
         return self._commands.get(unwrap(command)[0].lower())
 
     def _log(self, argv: list[bytes], duration_ns: int, client: PartClient | None) -> None:
@@ -176,14 +186,14 @@ class Latency(FrontendPart[PartClient]):
         samples.all.append((unix_s, duration_ms))
 
 
-def _shown(argv: list[bytes]) -> Iterator[bytes]:
+def _shown(argv: list[bytes], args_max: int, bytes_max: int) -> Iterator[bytes]:
     """Yield the arguments of a command for SLOWLOG, without secrets, and shortened as in Redis."""
     argv = redacted(argv)
-    count = min(len(argv), ARGS_MAX)
+    count = min(len(argv), args_max)
     for position, arg in enumerate(argv[:count]):
-        if position == count - 1 and len(argv) > ARGS_MAX:
-            yield b"... (%d more arguments)" % (len(argv) - ARGS_MAX + 1)
-        elif len(arg) > ARG_BYTES_MAX:
-            yield b"%b... (%d more bytes)" % (arg[:ARG_BYTES_MAX], len(arg) - ARG_BYTES_MAX)
+        if position == count - 1 and len(argv) > args_max:
+            yield b"... (%d more arguments)" % (len(argv) - args_max + 1)
+        elif len(arg) > bytes_max:
+            yield b"%b... (%d more bytes)" % (arg[:bytes_max], len(arg) - bytes_max)
         else:
             yield arg

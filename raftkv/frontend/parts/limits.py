@@ -5,8 +5,6 @@ messages of publish/subscribe and MONITOR come without being asked for one by on
 member (`client.pubsub_buffer_limit`).
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Mapping
 from itertools import islice
@@ -73,7 +71,9 @@ class LimitedClient(PartClient, Protocol):
 
 
 class Limits(FrontendPart[LimitedClient]):
-    """clients_bytes: the memory that all clients together take up.
+    """Enforces the limits on this member's clients.
+
+    clients_bytes: the memory that all clients together take up.
     spared: the clients that have sent CLIENT NO-EVICT.
     unauthenticated: clients that have not logged in -> since when (ms). The first one has waited longest.
     """
@@ -95,9 +95,17 @@ class Limits(FrontendPart[LimitedClient]):
         if memory_bytes:
             self.wake()
 
+    @property
+    def _output_limits(self) -> list[int]:
+        """The hard limit and the soft limit in bytes, and the seconds for which the soft limit may be exceeded."""
+        return [*map(int, self.member.settings.client.pubsub_buffer_limit.split())]
+
+    def is_above_hard_limit(self, client: LimitedClient) -> bool:
+        return 0 < self._output_limits[0] < client.unread_bytes
+
     def on_unread(self, client: LimitedClient) -> None:
         """A client does not take all its messages. Close it above the hard limit, or if it stays above the soft one."""
-        hard_bytes, soft_bytes, soft_s = map(int, self.member.settings.client.pubsub_buffer_limit.split())
+        _, soft_bytes, soft_s = self._output_limits
         now_ms, unread_bytes = self.member.now_ms(), client.unread_bytes
         is_late = False
         if 0 < soft_bytes < unread_bytes and not client.closed:
@@ -105,7 +113,7 @@ class Limits(FrontendPart[LimitedClient]):
             self.wake()
         else:
             self._slow_readers.pop(client, None)
-        if (is_late or 0 < hard_bytes < unread_bytes) and not client.closed:
+        if (is_late or self.is_above_hard_limit(client)) and not client.closed:
             self._stats.output_buffer_limit_disconnections += 1
             client.cut_off(
                 "output buffer limit reached: the client does not read the messages that it has subscribed to"

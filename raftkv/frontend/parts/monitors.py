@@ -6,8 +6,6 @@ While there is a monitor, all commands take the way of the dispatcher, which sho
 there is none. Secrets are hidden. As in Redis, commands of administrators are not shown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Self
 
@@ -24,7 +22,7 @@ seconds."""
 
 
 class Monitors(FrontendPart[PartClient]):
-    """clients: those that have sent MONITOR. (A dict is a set with an order.)"""
+    """Shows commands to monitoring clients. clients: those that have sent MONITOR. (A dict is a set with an order.)"""
 
     def __init__(self, member: Member) -> None:
         super().__init__(member)

@@ -1,7 +1,5 @@
 """Clients that are busy with a command whose reply is asked for at every tick, such as WAIT or SAVE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Self
 
@@ -14,7 +12,7 @@ Poll = Callable[[], Reply | NoReply]
 
 
 class Polling(FrontendPart[PartClient]):
-    """clients: client -> the arguments of its `ClientState.answer_when`."""
+    """Polls for the replies of waiting clients. clients: client -> the arguments of its `ClientState.answer_when`."""
 
     def __init__(self, member: Member) -> None:
         super().__init__(member)

@@ -1,7 +1,5 @@
 """What the procedures and views of extensions share on this member. `frontend/procedures.py` runs a procedure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -36,7 +34,7 @@ class Procedures(FrontendPart[PartClient]):
         self._paused: list[Resumable] = []
         self._has_loaded_views = self._has_caught_up = False
         self._sweep_due_ms = 0
-        self._views = member.replica.machine_view.extensions.views
+        self._views = member.replica.machine_info.extensions.views
         if self._views is not None:
             self._views.load_modules = self.modules.load
             self._views.has_catalogs = self._has_catalogs

@@ -1,7 +1,5 @@
 """SAVE and BGSAVE in a member that writes no dumps: each takes a snapshot with every acknowledged write."""
 
-from __future__ import annotations
-
 from raftkv.errors import NotDone
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.runtime.member import Member

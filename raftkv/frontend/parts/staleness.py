@@ -17,8 +17,6 @@ The member asks while somebody wants to know, and for a while after. Otherwise t
 flight at a time: while the member catches up, S grows until it has caught up with the last question.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.command import Command, Kind

@@ -1,7 +1,5 @@
 """Counters of a member's clients, for INFO and other tools. The `Meter` measures the commands."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import Final, NamedTuple
 
@@ -42,7 +40,7 @@ class StatisticsSample(NamedTuple):
 
 def executed_commands(member: Member) -> int:
     """The state machine's commands. Each counts at one member of the group that has its keys."""
-    meter, known = member.meter, member.replica.machine_view.commands
+    meter, known = member.meter, member.replica.machine_info.commands
     names = (name for name in meter.commands if name.partition("|")[0].encode() in known)
     return meter.calls_of(names)
 

@@ -6,8 +6,6 @@ So a client that reads until the connection ends knows that each command without
 clients are withdrawn first (`blocking/clients.py`). `server/clean_stop.py` has the steps and their time limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Protocol
 

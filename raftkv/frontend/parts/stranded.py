@@ -10,8 +10,6 @@ A proxy keeps the connections of a draining member, and a Kubernetes Service nev
 Each first gets the replies to its commands in flight, so no job is lost. `blocking/clients.py` has blocked clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, Protocol, cast
 

@@ -4,8 +4,6 @@ Hot keys are sampled where the machine executes commands, so clients keep their 
 shard that owns the key. Big keys are found by a scan that takes a short slice of each tick.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -33,7 +31,7 @@ MayRead = Callable[[int, bytes], bool]
 
 
 class KeyName(NamedTuple):
-    """name: at most KEY_BYTES_MAX bytes. slot: that of the whole name."""
+    """A key as RAFT.TOPKEYS reports it. name: at most KEY_BYTES_MAX bytes. slot: that of the whole name."""
 
     db: int
     name: bytes
@@ -45,8 +43,11 @@ class KeyName(NamedTuple):
 
 
 class KeySampler:
-    """accesses: the estimated number of reads and writes of each key. logged: the part of them in log entries, which
-    every member of the shard executes."""
+    """Samples executed commands to find hot keys.
+
+    accesses: the estimated number of reads and writes of each key. logged: the part of them in log entries, which
+    every member of the shard executes.
+    """
 
     def __init__(self, find: Callable[[list[bytes]], Command | None], may_read: MayRead) -> None:
         self.accesses: Counter[KeyName] = Counter()
@@ -88,7 +89,7 @@ class KeySampler:
 
 
 class BigKeyScan:
-    """largest: a heap of (bytes, key, type)."""
+    """Scans the keys in slices to find the largest. largest: a heap of (bytes, key, type)."""
 
     def __init__(self, pages: Iterator[list[KeySize]], count: int, may_read: MayRead) -> None:
         self.largest: list[tuple[int, KeyName, str]] = []

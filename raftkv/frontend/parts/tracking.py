@@ -21,11 +21,13 @@ as this member's state, or a message about the key is on its way. Four rules mak
 - Whenever this member may have missed changes, its clients have to drop everything: after a snapshot has replaced the
   state, after a restart inside the process, and again and again while the member is behind (`LAG_MS_MAX`).
 
+**A client's own writes.** A cache must not hide them, so the message leaves in the same write to the socket as the
+reply. Both usually come from the same entry. If this member lags, the leader replies instead, and nobody here knows
+the changed keys yet. The client that has written then has to drop everything.
+
 A message also removes the client from the table. To hear of the next change, the client has to read the key again.
 Clients in the mode BCAST are not in this table: they hear of all keys with certain prefixes.
 """
-
-from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
@@ -46,7 +48,6 @@ from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.tables import grown
-from raftkv.redis.engine.versions import SCRIPT_READS_SINCE
 from raftkv.replica.events import KeysChanged
 from raftkv.runtime import clock
 from raftkv.runtime.member import Member
@@ -114,6 +115,8 @@ class Tracking(msgspec.Struct, eq=False):
     is_broken: whether the client that should get the messages is gone.
     is_marked: whether the client has sent CLIENT CACHING for its next command or transaction.
     is_busy: whether the client expects answers of the machine.
+    is_writing: whether one of these commands may write.
+    answered_pass: the pass of the event loop in which the client last got its answers.
     has_unwrapped_script: whether a tracked script awaits the wrapper of `script_reads.py`. If it gets none, the client
         has to drop everything.
     blocked_keys: while the client is blocked, the keys that its command reads. Otherwise None.
@@ -130,6 +133,8 @@ class Tracking(msgspec.Struct, eq=False):
     is_broken: bool = False
     is_marked: bool = False
     is_busy: bool = False
+    is_writing: bool = False
+    answered_pass: int = 0
     has_unwrapped_script: bool = False
     blocked_keys: frozenset[bytes] | None = None
     delayed: list[list[bytes] | None] = []
@@ -146,12 +151,13 @@ class Tracking(msgspec.Struct, eq=False):
         if spec is not None:
             if spec.name == "client":
                 return
+            self.is_writing |= spec.may_write or (spec.name == "exec" and any(each.may_write for each, _ in queued))
             if spec.kind is not Kind.LOCAL:
                 self._expect_answers()
                 self._note(spec, argv)
                 if is_once(argv):  # a repeat gets the first reply, however old that is
                     inner = inside_once(argv)
-                    self.on_untracked(self.table.member.replica.machine_view.commands.get(inner[0].lower()), inner)
+                    self.on_untracked(self.table.member.replica.machine_info.commands.get(inner[0].lower()), inner)
             elif spec.name == "exec":
                 self._expect_answers()
                 for command in queued:
@@ -166,16 +172,19 @@ class Tracking(msgspec.Struct, eq=False):
         if self.signs or self.mode in ("optin", "optout"):
             return False
         self._expect_answers()
-        if self.mode == "default":
-            for argv in commands:
-                if (spec := specs[argv[0]]).name in SCRIPTS:  # it needs a wrapper
+        for argv in commands:
+            spec = specs[argv[0]]
+            self.is_writing |= spec.may_write
+            if self.mode == "default":
+                if spec.name in SCRIPTS:  # it needs a wrapper
                     return False
                 self.table.note(self.client.id, keys_read(spec, argv))
         return True
 
     def _expect_answers(self) -> None:
-        """With NOLOOP, each pipeline has its own ticket. This member may apply a write long after its reply, or after
-        -UNKNOWN. If the client has read the old value meanwhile, it has to hear of its own change."""
+        """Mark the client as busy. With NOLOOP, each pipeline has its own ticket. This member may apply a write long
+        after its reply, or after -UNKNOWN. If the client has read the old value meanwhile, it has to hear of its own
+        change."""
         if self.signs and not self.is_busy:
             self.ticket = self.table.new_ticket()
         self.is_busy = True
@@ -209,7 +218,7 @@ class Tracking(msgspec.Struct, eq=False):
         """Note the keys that a command reads, unless CLIENT CACHING is missing (OPTIN) or forbids it (OPTOUT)."""
         if self.mode != "bcast" and self.is_marked == (self.mode == "optin"):
             self.table.note(self.client.id, keys_read(spec, argv))
-            if spec.name in SCRIPTS and self.table.scripts_return_reads:
+            if spec.name in SCRIPTS:
                 self.has_unwrapped_script = True
 
     def tell(self, keys: list[bytes] | None) -> None:
@@ -233,12 +242,19 @@ class Tracking(msgspec.Struct, eq=False):
 
     def on_answered(self) -> None:
         """The client has all its answers."""
-        if self.has_unwrapped_script:
-            self.has_unwrapped_script = False
+        member = self.table.member
+        if self.has_unwrapped_script or (self.is_writing and not self.signs and member.replica.has_early_replies):
             self._delay(None)
-        self.is_busy, self.blocked_keys = False, None
+        self.is_busy = self.is_writing = self.has_unwrapped_script = False
+        self.blocked_keys, self.answered_pass = None, member.event_loop.passes
         if self.delayed:
             self._tell_delayed()
+
+    @property
+    def awaits_messages(self) -> bool:
+        """Whether the client's next pipeline has to wait for the end of this pass. The changed keys of another shard
+        arrive before its reply, but are handled only then. The pipeline would delay their messages."""
+        return self.answered_pass == self.table.member.event_loop.passes
 
     def _tell_delayed(self) -> None:
         messages, self.delayed, self.delayed_keys = self.delayed, [], 0
@@ -328,7 +344,7 @@ class TrackingTable(FrontendPart[TrackingClient]):
         if (old := client.tracking) is not None:  # a transaction may change the mode while messages are delayed
             self._drop(old)
             tracking.is_busy, tracking.delayed, tracking.delayed_keys = old.is_busy, old.delayed, old.delayed_keys
-            tracking.has_unwrapped_script = old.has_unwrapped_script
+            tracking.is_writing, tracking.has_unwrapped_script = old.is_writing, old.has_unwrapped_script
         client.tracking = self.trackings[client.id] = tracking
         if tracking.redirect:
             self.targets[tracking.redirect] += 1
@@ -381,13 +397,6 @@ class TrackingTable(FrontendPart[TrackingClient]):
             self.member.replica.groups.report_changes(wanted)
 
     # ---- reads
-
-    @property
-    def scripts_return_reads(self) -> bool:
-        """Whether all shards know the wrapper of `script_reads.py`."""
-        replica = self.member.replica
-        table = replica.groups.table
-        return (replica.machine_view.version if table is None else table.cluster_version) >= SCRIPT_READS_SINCE
 
     def has(self, client_id: int, key: bytes) -> bool:
         """Whether the client will hear of the next change of the key."""
@@ -518,7 +527,7 @@ class TrackingTable(FrontendPart[TrackingClient]):
 
 
 def _count_down(counts: Counter[int], number: int) -> None:
-    """`counts -= ...` would look at all counts."""
+    """Decrease a count, and remove it at zero. `counts -= ...` would look at all counts."""
     counts[number] -= 1
     if not counts[number]:
         del counts[number]

@@ -6,11 +6,9 @@ While one of them is on, all commands take the way of the dispatcher, which tell
 three are off.
 """
 
-from __future__ import annotations
-
 import resource
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Any, Final
 
@@ -84,14 +82,23 @@ class HotKeys(msgspec.Struct):
 
 
 class Usage(FrontendPart[PartClient]):
-    """is_on: whether the dispatcher has to call `on_request` and `on_reply`.
-    slots: slot -> its figures. hot_keys: the last run, also after its end.
-    awaited: the command of each client that is answered later."""
+    """The measurements of single commands.
 
-    def __init__(self, member: Member, latency: Latency, find: Callable[[list[bytes]], Command | None]) -> None:
+    is_on: whether the dispatcher has to call `on_request` and `on_reply`.
+    slots: slot -> its figures. hot_keys: the last run, also after its end.
+    awaited: the command of each client that is answered later.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        latency: Latency,
+        find: Callable[[list[bytes]], Command | None],
+        redis_settings: Mapping[str, str],
+    ) -> None:
         super().__init__(member)
         self.is_on = False
-        self.large_requests, self.large_replies = CommandLog(member), CommandLog(member)
+        self.large_requests, self.large_replies = CommandLog(member, redis_settings), CommandLog(member, redis_settings)
         self.slots: defaultdict[int, list[int]] = defaultdict(lambda: [0, 0, 0])
         self.hot_keys: HotKeys | None = None
         self.awaited: dict[PartClient, list[bytes]] = {}

@@ -3,6 +3,7 @@
 Begin with `machine.py`.
 
     declaration.py     reads the class body: `decorators.py`, `fields.py`, `signatures.py`
+    annotations.py     evaluates the annotations that they need
     executor.py        executes commands, and undoes a write that fails
     state.py           fields and Maps. `values.py` says what they may hold
     snapshots.py       saves and restores them

@@ -1,7 +1,5 @@
 """Makes up valid arguments, for error messages and for the conformance check, which must get past the parser."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import inspect
@@ -30,7 +28,7 @@ def examples_of(info: inspect.Type) -> list[Any]:
 
 
 def _example(info: inspect.Type, which: int, enclosing: tuple[type, ...]) -> Any:
-    """None for a class inside itself."""
+    """Return a sample value of a type. None for a class inside itself."""
     info = alternatives_of(info)[which]
     if isinstance(info, inspect.EnumType):
         return list(info.cls)[which]

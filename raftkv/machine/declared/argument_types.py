@@ -5,8 +5,6 @@ A bool is 0 or 1. `standard_types.py` has the forms of enums, decimals, dates, t
 dict or a class with fields is JSON (`json_arguments.py`).
 """
 
-from __future__ import annotations
-
 import enum
 import functools
 from collections.abc import Callable
@@ -35,8 +33,11 @@ NOT_TEXT: Final = Error("ERR value is not valid UTF-8")
 
 
 class ArgumentType(NamedTuple):
-    """convert: raises Refused. encode: its inverse, for instances of `accepted`. documented_as: for COMMAND DOCS.
-    examples: valid arguments, if `documented_as` is not enough to make some up."""
+    """How one type of parameter is parsed and encoded.
+
+    convert: raises Refused. encode: its inverse, for instances of `accepted`. documented_as: for COMMAND DOCS.
+    examples: valid arguments, if `documented_as` is not enough to make some up.
+    """
 
     convert: Convert
     accepted: tuple[type, ...]
@@ -86,7 +87,10 @@ _PLAIN: Final[dict[type[inspect.Type], ArgumentType]] = {
 
 @functools.cache
 def argument_type(annotation: Any) -> ArgumentType:
-    """Raises TypeError or NameError if a parameter cannot have this type."""
+    """Return how a parameter with this annotation is parsed and encoded.
+
+    Raises TypeError or NameError if a parameter cannot have this type.
+    """
     if any(map(is_json_value, annotations_in(annotation))):
         raise TypeError("instead of JsonValue, name the type, or use a type such as dict[str, Any]")
     info = bare(inspect.type_info(record_type(annotation, "argument")))

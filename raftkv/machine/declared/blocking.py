@@ -3,14 +3,12 @@
 The *condition* is a method that only reads, and takes some of the command's arguments. Clients with the same condition
 and arguments form one queue at the leader (`replica/parts/blocking/queue.py`). The leader evaluates the condition once
 per queue, and again after each entry that changes what it has read (`dependencies.py`). If it holds, the next entry
-names the first clients. Every member then evaluates it again for each of them, and executes the command only if it
+names the first clients. The leader then evaluates it again for each of them, and executes the command only if it
 still holds.
 
 A client that wants to wait always joins its queue, even if the condition holds already. A first try as an ordinary
 write would overtake the queue, and could not tell a false condition from a command that returns None.
 """
-
-from __future__ import annotations
 
 import inspect
 import typing
@@ -20,6 +18,7 @@ from typing import Any, Final
 import msgspec
 
 from raftkv.commands.refusals import Refused
+from raftkv.machine.declared.annotations import bare_signature, without_metadata
 from raftkv.machine.declared.dependencies import Dependencies
 from raftkv.machine.declared.signatures import DeclarationError, Signature, is_union
 from raftkv.machine.waiting import KeylessWaiting, Waiter
@@ -36,7 +35,7 @@ class Condition:
             raise DeclarationError(f"{where}: wait_until must be a method that is not async, not {declared!r}")
         self._function = _overridden(cls, declared)
         self._command = command
-        self._names = list(inspect.signature(self._function).parameters)[1:]
+        self._names = list(bare_signature(self._function).parameters)[1:]
         parameters = command.parameters.parameters
         for name in self._names:
             if name not in parameters:
@@ -45,7 +44,7 @@ class Condition:
         self._positional = [name for name, each in parameters.items() if each.kind < each.VAR_POSITIONAL]
         self._rest = next((name for name, each in parameters.items() if each.kind is each.VAR_POSITIONAL), None)
         timeout = parameters.get(TIMEOUT)
-        if timeout is None or timeout.annotation is not int or timeout.kind is timeout.VAR_POSITIONAL:
+        if timeout is None or without_metadata(timeout.annotation) is not int or timeout.kind is timeout.VAR_POSITIONAL:
             raise DeclarationError(f"{where} blocks, so it needs a parameter such as {TIMEOUT}: int | None = None")
         if not is_union(command.returns) or type(None) not in typing.get_args(command.returns):
             raise DeclarationError(f"{where} replies null at its timeout, so it needs a result such as -> bool | None")
@@ -56,7 +55,7 @@ class Condition:
         return bool(self._function(machine, **{name: values[name] for name in self._names}))
 
     def timeout_ms(self, argv: list[bytes]) -> int | None:
-        """See `Command.wait_ms`."""
+        """Return the timeout argument of a blocking call. See `Command.wait_ms`."""
         if not self._command.fits(len(argv)):
             return None  # as an ordinary write, it gets the usual error
         timeout_ms: int | None = self._by_name(*self._command.convert(argv))[TIMEOUT]
@@ -86,8 +85,11 @@ def _overridden(cls: type, function: Callable[..., object]) -> Callable[..., obj
 
 
 class ConditionWaiting(KeylessWaiting):
-    """`conditions`: by the command's name. `is_ready`: whether a command would get a reply in the present state. It
-    reads through the proxy of `dependencies`."""
+    """Blocks each client until the condition of its command holds, or its timeout ends.
+
+    `conditions`: by the command's name. `is_ready`: whether a command would get a reply in the present state. It
+    reads through the proxy of `dependencies`.
+    """
 
     def __init__(
         self, conditions: Mapping[bytes, Condition], is_ready: Callable[[list[bytes]], bool], dependencies: Dependencies

@@ -5,8 +5,6 @@ Values become JSON without any code of the user, such as a `__repr__`. A cursor 
 the member remembers nothing, and a row that exists throughout appears exactly once.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 import re
@@ -85,7 +83,7 @@ def _estimated_bytes(content: Map[Any, Any]) -> int:
 def _items_after(content: Map[Any, Any], cursor: bytes) -> Iterator[tuple[Any, Any]]:
     try:
         last = content._checked_key(msgspec.msgpack.decode(bytes.fromhex(cursor.decode()))) if cursor else None
-    except (msgspec.DecodeError, RecursionError, TypeError, ValueError):
+    except msgspec.DecodeError, RecursionError, TypeError, ValueError:
         raise Refused(Error("ERR invalid cursor")) from None
     return ((key, content[key]) for key in content.between(last) if key != last)
 

@@ -1,16 +1,15 @@
 """Reads the fields of a user's class from its declaration. `msgspec.inspect` cannot, if a Pydantic model is in it."""
 
-from __future__ import annotations
-
 import dataclasses
 import typing
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import NODEFAULT, UNSET
 
+from raftkv.machine.declared.annotations import aliased, annotations_of, is_generic_alias
 from raftkv.machine.declared.pydantic_models import is_model, model_annotations, model_fields
 
 _QUALIFIERS: Final = ("Required", "NotRequired", "ReadOnly", "Final")
@@ -45,7 +44,7 @@ def wrapped_in(kind: Any) -> Any:
         return typing.get_args(kind)[0]
     if isinstance(kind, typing.NewType):
         return kind.__supertype__
-    return kind.__value__ if type(kind).__name__ == "TypeAliasType" else None
+    return aliased(kind)
 
 
 def annotations_in(annotation: Any) -> Iterator[Any]:
@@ -53,13 +52,22 @@ def annotations_in(annotation: Any) -> Iterator[Any]:
     pending, seen = [annotation], {}
     while pending:
         kind = pending.pop()
-        if id(kind) not in seen:
-            seen[id(kind)] = kind
+        key = repr(kind) if is_generic_alias(kind) else id(kind)  # a recursive one yields new objects without end
+        if key not in seen:
+            seen[key] = kind
             yield kind
             with suppress(NameError, TypeError):
                 inner = wrapped_in(kind)
                 pending += typing.get_args(kind) if inner is None else [inner]
                 pending += [field.annotation for field in class_fields(kind)]
+
+
+def require_defined(annotations: Iterable[Any]) -> None:
+    """Raise NameError if a type at any level is not defined yet. Caches must not see such an annotation."""
+    for kind in (each for annotation in annotations for each in annotations_in(annotation)):
+        with suppress(TypeError):
+            wrapped_in(kind)
+            class_fields(kind)
 
 
 def class_fields(cls: Any) -> list[ClassField]:
@@ -72,7 +80,7 @@ def class_fields(cls: Any) -> list[ClassField]:
         return [ClassField(each.name, each.type, each.default, each.default_factory) for each in fields]
     if not (is_typed_dict(cls) or is_named_tuple(cls) or (isinstance(cls, type) and dataclasses.is_dataclass(cls))):
         return []
-    kinds = typing.get_type_hints(cls, include_extras=True)
+    kinds = annotations_of(cls, as_written=True)
     if is_typed_dict(cls):
         return [_of_typed_dict(name, kinds[name], name in cls.__required_keys__) for name in sorted(kinds)]
     if is_named_tuple(cls):
@@ -93,7 +101,10 @@ def _of_dataclass(field: dataclasses.Field[Any], annotation: Any) -> ClassField:
 
 
 def _of_typed_dict(name: str, annotation: Any, is_required: bool) -> ClassField:
-    """With `from __future__ import annotations`, the class itself does not see `Required` and `NotRequired`."""
+    """Describe one field of a typed dict.
+
+    With `from __future__ import annotations`, the class itself does not see `Required` and `NotRequired`.
+    """
     kind = annotation
     while kind is not None:
         is_required = {"Required": True, "NotRequired": False}.get(_qualifier_of(kind), is_required)

@@ -4,22 +4,17 @@ The context decides the precision and rounding of arithmetic, whether invalid te
 is written as E or e. Only code that stores or takes a Decimal pays for a fixed one.
 """
 
-from __future__ import annotations
-
 import decimal
 import functools
 import logging
 from collections.abc import Callable, Iterable
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.inspect import DecimalType
 
 from raftkv.machine.declared.records import record_type
 from raftkv.machine.declared.standard_types import contains
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 _DEFAULT: Final = decimal.Context(
     prec=28,
@@ -37,7 +32,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _log: Final = logging.getLogger("raftkv.machine")
 
 
-def in_default_context(function: Callable[P, R]) -> Callable[P, R]:
+def in_default_context[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     @functools.wraps(function)
     def call(*arguments: P.args, **options: P.kwargs) -> R:
         with decimal.localcontext(_DEFAULT):

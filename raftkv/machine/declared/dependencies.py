@@ -11,8 +11,6 @@ A condition that reads the time, the context, or a local object, whose changes n
 The notes only save work. They are not replicated (docs/decisions/state-machines.md#blocking-commands).
 """
 
-from __future__ import annotations
-
 import enum
 import types
 from collections.abc import Collection, Iterable, Iterator, MutableMapping

@@ -1,14 +1,12 @@
 """One `@effect` method of a `Machine` class, and the checks of its options at import."""
 
-from __future__ import annotations
-
 import inspect
 import logging
-import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from functools import cached_property
 from typing import Any, Final
 
+from raftkv.machine.declared.annotations import annotations_of, bare_signature, without_metadata
 from raftkv.machine.declared.decorators import EffectMark
 from raftkv.machine.declared.effect_arguments import EffectArguments
 from raftkv.machine.declared.signatures import DeclarationError, without_none
@@ -24,7 +22,7 @@ class DeclaredEffect:
         self.name = name
         self.mark = mark
         self.method = method
-        self.signature = inspect.signature(method)
+        self.signature = bare_signature(method)
         self.wants_id = "effect_id" in self.signature.parameters
 
     @cached_property
@@ -33,7 +31,10 @@ class DeclaredEffect:
         return EffectArguments(self.method)
 
     def check_options(self, writes: Mapping[str, Callable[..., Any]], where: str) -> None:
-        """`writes`: the methods that can record a result, by name. Raises DeclarationError."""
+        """Refuse invalid or contradictory options of the effect.
+
+        `writes`: the methods that can record a result, by name. Raises DeclarationError.
+        """
         mark = self.mark
         for option, value in (("timeout_ms", mark.timeout_ms), ("max_attempts", mark.max_attempts)):
             if value is not None and not (type(value) is int and 1 <= value < 2**63):
@@ -57,11 +58,11 @@ class DeclaredEffect:
             self._check_failure_write(writes[mark.on_failure], where)
 
     def _check_failure_write(self, write: Callable[..., Any], where: str) -> None:
-        try:
-            offered = {each.name: each for each in _typed_parameters(self.method)}
-        except NameError as error:
-            raise DeclarationError(f"{where}: {error}; for on_failure, define its types above the class") from error
         wanted = _typed_parameters(write)
+        try:
+            offered = {each.name: each for each in _typed_parameters(self.method, {each.name for each in wanted})}
+        except NameError as error:
+            raise DeclarationError(f"{where}: {error}; for on_failure, define its types at module level") from error
         for each in wanted:
             if mismatch := _mismatch(each, offered.get(each.name), is_last=each is wanted[-1]):
                 raise DeclarationError(f"{where}: the parameter {each.name!r} of {self.mark.on_failure} {mismatch}")
@@ -99,8 +100,9 @@ def _may_be_none(parameter: inspect.Parameter) -> bool:
     return parameter.default is None or without_none(parameter.annotation) != parameter.annotation
 
 
-def _typed_parameters(method: Callable[..., Any]) -> list[inspect.Parameter]:
-    """Return those after `self`, with evaluated annotations. Raises NameError."""
-    kinds = typing.get_type_hints(method)
-    parameters = list(inspect.signature(method).parameters.values())[1:]
-    return [each.replace(annotation=kinds.get(each.name, each.empty)) for each in parameters]
+def _typed_parameters(method: Callable[..., Any], names: Container[str] | None = None) -> list[inspect.Parameter]:
+    """Return those after `self`, with evaluated annotations. `names`: only these. Raises NameError."""
+    _, *parameters = bare_signature(method).parameters.values()
+    parameters = [each for each in parameters if names is None or each.name in names]
+    kinds = annotations_of(method, (each.name for each in parameters))
+    return [each.replace(annotation=without_metadata(kinds.get(each.name, each.empty))) for each in parameters]

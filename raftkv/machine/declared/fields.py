@@ -1,18 +1,19 @@
 """Find the state of a declared machine in the annotations of its class: the fields, their types and their first values.
 
 The annotations of all base classes count, including mixins that are not machines themselves. If two bases have the same
-field, Python's method resolution order decides whose type and first value are used.
+field, Python's method resolution order decides whose type and first value are used. `Final` and `ClassVar` mark
+constants, which are no state.
 """
 
-from __future__ import annotations
-
-import inspect
 import typing
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
+from raftkv.machine.declared.annotations import annotation_texts, annotations_of, qualifiers_of, without_metadata
+from raftkv.machine.declared.class_fields import require_defined
 from raftkv.machine.declared.signatures import DeclarationError
 from raftkv.machine.declared.state import Map
 from raftkv.machine.declared.values import checked, require_immutable, require_key, require_storable
+from raftkv.machine.schemas.declarations import how_to_keep
 
 _TAKEN: Final = frozenset({"commands", "context", "time_ms"})
 """Attributes that raftkv sets itself. A field with such a name would not be saved."""
@@ -28,16 +29,20 @@ def declared_fields(cls: type, root: type) -> tuple[dict[str, Any], dict[str, An
         ValueError if a first value does not have the declared type.
     """
     bases = [base for base in reversed(cls.__mro__) if base not in root.__mro__]
-    annotated = [name for base in bases for name in inspect.get_annotations(base)]
+    annotated = [name for base in bases for name in annotation_texts(base)]
     for name in _TAKEN.intersection(annotated):
         raise DeclarationError(f"{cls.__name__}.{name}: raftkv needs this name itself. Give the field another one")
     _require_annotations(cls, bases, annotated)
     names = [name for name in dict.fromkeys(annotated) if not name.startswith("_") and name not in _NO_STATE]
     try:
-        kinds = typing.get_type_hints(cls) if names else {}
+        constants = qualifiers_of(cls, names)
+        kinds = annotations_of(cls, (name for name in names if name not in constants))
+        require_defined(kinds.values())
     except NameError as error:
         raise DeclarationError(f"{cls.__name__}: {error}; define the types of its fields at module level") from error
-    fields = {name: kinds[name] for name in names if typing.get_origin(kinds[name]) is not ClassVar}
+    for name in (name for name, qualifier in constants.items() if qualifier is Final and not hasattr(cls, name)):
+        raise DeclarationError(f"{cls.__name__}.{name} is a constant, and needs a value. For a field, remove Final")
+    fields = {name: without_metadata(kind) for name, kind in kinds.items()}
     first_values = {}
     for name, kind in fields.items():
         if Map in (kind, typing.get_origin(kind)):
@@ -75,6 +80,11 @@ def _first_value(cls: type, name: str, kind: Any) -> Any:
         raise DeclarationError(
             f"{where}: a {plain.__name__} can change without the machine noticing. Use a Map, such as"
             f" {name}: raftkv.Map[str, int]"
+        )
+    if name.isupper():
+        raise DeclarationError(
+            f"{where} looks like a constant, but is a field, so an edit of its value would be ignored. For a constant,"
+            f" write {name}: typing.Final = .... For a field, or to keep a stored value, {how_to_keep(cls, name)}"
         )
     require_immutable(kind, where)
     if not hasattr(cls, name):

@@ -4,13 +4,11 @@ Only the leader applies these rules, and it counts in its memory. The log gets w
 succeeded: a result, which is the failure write, or a plain completion.
 """
 
-from __future__ import annotations
-
-import inspect
 from typing import Final
 
 import msgspec
 
+from raftkv.machine.declared.annotations import bare_signature
 from raftkv.machine.declared.decorators import EffectMark
 from raftkv.machine.declared.effects import ERROR
 from raftkv.machine.declared.machine import declared_machine, executor_of
@@ -69,7 +67,7 @@ class EffectLimits:
         given = declared.signature.bind_partial(self._machine, *executor.arguments_of(effect, declared))
         given.apply_defaults()
         write = getattr(self._machine, declared.mark.on_failure)
-        wanted = inspect.signature(write).bind_partial()
+        wanted = bare_signature(write).bind_partial()
         wanted.arguments.update(given.arguments | {"effect_id": effect_id, ERROR: failures.final_error})
         return then(write, *wanted.args, **wanted.kwargs).argv  # these have only the write's own parameters
 

@@ -4,8 +4,6 @@ The log keeps it, so its fields have their stored names (`schemas/declarations.p
 result and the errors must not depend on the stack, on a clock, or on the wording of a version of msgspec.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from decimal import Decimal
@@ -65,7 +63,7 @@ class JsonArgument(Codec):
         return msgspec.json.encode(self.stored(value))
 
     def convert(self, text: bytes) -> Any:
-        """Raises Refused."""
+        """Decode a client's JSON into the parameter's type. Raises Refused."""
         if len(text) > JSON_BYTES_MAX or _depth(text) > JSON_DEPTH_MAX:
             raise Refused(Error(f"ERR JSON may have up to {JSON_BYTES_MAX} bytes and {JSON_DEPTH_MAX} levels"))
         try:
@@ -76,11 +74,11 @@ class JsonArgument(Codec):
         except msgspec.ValidationError as error:
             path = re.search(r"`(\$[^`]*)`$", str(error))
             raise Refused(Error(f"ERR JSON has an invalid value at {path[1] if path else '$'!a:.200}")) from None
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise Refused(Error("ERR value is not valid JSON")) from None
 
     def loaded(self, data: Any, info: inspect.Type) -> Any:
-        """Also check the text of each Decimal, before Python parses it."""
+        """Like the base method, but check the text of each Decimal before Python parses it."""
         if isinstance(data, str):
             is_decimal = any(isinstance(each, inspect.DecimalType) for each in alternatives_of(info))
             if is_decimal and not DECIMAL_TEXT.fullmatch(data.encode()):

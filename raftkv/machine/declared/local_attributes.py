@@ -3,8 +3,6 @@
 A write that assigns to one fails. `machine/determinism/` refuses a write that changes one in place.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import deque
 from typing import Any, Final

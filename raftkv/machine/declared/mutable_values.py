@@ -1,7 +1,5 @@
 """Checks and copies values that a command may have changed in any way: the mutable rows of a Map (`rows.py`)."""
 
-from __future__ import annotations
-
 import copy
 import enum
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """The range of the keys of a Map that begin with a prefix."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any, Final
 

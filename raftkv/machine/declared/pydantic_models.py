@@ -1,8 +1,6 @@
 """All that raftkv knows about the models of Pydantic 2. It never imports Pydantic, and never runs its validation or
 serialization, whose results depend on its version. `validation.py` does, but outside of log entries."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from datetime import date, datetime

@@ -8,8 +8,6 @@ A record has the fields in the order of its schema: the required ones first, as 
 typed dict. A key that is absent is UNSET, which msgspec does not encode.
 """
 
-from __future__ import annotations
-
 import copy
 import enum
 import functools
@@ -34,7 +32,7 @@ from raftkv.machine.declared.standard_types import SCALAR_TYPES, cached_properti
 from raftkv.machine.schemas.declarations import copy_declarations
 from raftkv.machine.schemas.factories import is_constant
 
-Use = Literal["row", "argument", "reply", "value"]
+Use = Literal["row", "argument", "value"]
 """A value is that of an extension's key, or an argument of a durable effect."""
 
 _ToRecord = Callable[[Any, int], Any]
@@ -67,7 +65,7 @@ def adapter_for(annotation: Any, use: Use) -> Adapter | None:
     kinds = list(annotations_in(annotation))
     if not any(is_model(each) or (use == "row" and is_typed_dict(each)) for each in kinds):
         return None
-    for model in filter(is_model, kinds if use != "reply" else ()):
+    for model in filter(is_model, kinds):
         require_only_fields(model)
     if use == "argument":
         adapter_for(annotation, "value")  # its records tell which defaults are constant
@@ -89,11 +87,6 @@ def is_record(cls: type) -> bool:
 def declared_class(cls: type) -> type:
     """Return the user's class for a record. Other classes stand for themselves."""
     return _BY_RECORD[cls].cls if is_record(cls) else cls
-
-
-def declared_name(cls: type, attribute: str) -> str:
-    """Return the name that a field of a record has in the user's class. Other classes keep their names."""
-    return _BY_RECORD[cls].fields[attribute].name if is_record(cls) else attribute
 
 
 def from_record(value: Any, depth: int = 0) -> Any:
@@ -172,7 +165,7 @@ def _union_of(parts: list[Adapter]) -> Adapter:
 
 
 def _class_adapter(cls: Any, keeps_unset: bool) -> _ClassAdapter:
-    """Return the only one for this class, even if clients get their first replies in several threads."""
+    """Return the only one for this class, even if clients send their first arguments in several threads."""
     key = cls, keeps_unset
     return _BY_CLASS.get(key) or _BY_CLASS.setdefault(key, _new_class_adapter(*key))
 
@@ -332,12 +325,15 @@ class _Model(_ClassAdapter):
 
     def _instance(self, values: dict[str, Any]) -> Any:
         if self.cls.model_config.get("use_enum_values"):
-            values = _with_enum_values(values)
+            values = with_enum_values(values)
         return new_model(self.cls, values, set(values))
 
 
 class _ArgumentModel(_Model):
-    """In its record, a field is UNSET if the caller has left it at its constant default. All others are required."""
+    """The adapter of a Pydantic model that is an argument of a command.
+
+    In its record, a field is UNSET if the caller has left it at its constant default. All others are required.
+    """
 
     def __init__(self, cls: Any, keeps_unset: bool) -> None:
         self._optional: dict[str, Any] = {}
@@ -375,9 +371,9 @@ def _attribute_for(name: str) -> str:
     return name if name.isidentifier() and not name.startswith("__") else f"key_{name.encode().hex()}"
 
 
-def _with_enum_values(value: Any) -> Any:
+def with_enum_values(value: Any) -> Any:
     if type(value) is dict:
-        return dict(map(_with_enum_values, value.items()))
+        return dict(map(with_enum_values, value.items()))
     if type(value) in (list, tuple):
-        return type(value)(map(_with_enum_values, value))
+        return type(value)(map(with_enum_values, value))
     return value.value if isinstance(value, enum.Enum) else value

@@ -1,6 +1,8 @@
-"""`then`: a durable effect returns the write that records its result. `replica/effect_results.py` logs that write."""
+"""`then`: a durable effect returns the write that records its result. `replica/effect_results.py` logs that write.
 
-from __future__ import annotations
+An effect runs only at the leader, outside of any entry, so it cannot store a result, such as a payment's receipt, in
+the replicated state itself.
+"""
 
 import inspect
 from collections.abc import Callable
@@ -12,7 +14,7 @@ from raftkv.commands.command import Kind
 from raftkv.commands.replies import Error, unknown_command, wrong_arity
 from raftkv.machine.declared.machine import Machine, declared_machine
 from raftkv.machine.declared.signatures import SIGNATURE
-from raftkv.machine.declared.typed_calls import P, TypedCall
+from raftkv.machine.declared.typed_calls import TypedCall
 from raftkv.machine.interface import Effect, StateMachine
 
 
@@ -29,7 +31,7 @@ class ThenWatch:
         _watch.set(self)
 
     def require_no_call(self) -> None:
-        """For an effect that has returned no write. Raises ResultNotRecorded."""
+        """Raise ResultNotRecorded if an effect that has returned no write has called `then`."""
         if self.was_called:
             raise ResultNotRecorded(
                 "the effect has called raftkv.then, but has not returned its value. Return that of one call"
@@ -46,10 +48,10 @@ class Then:
     argv: list[bytes]
 
 
-def then(command: Callable[P, object], /, *arguments: P.args, **options: P.kwargs) -> Then:
+def then[**P](command: Callable[P, object], /, *arguments: P.args, **options: P.kwargs) -> Then:
     """Record the result of a durable effect: ``return raftkv.then(self.paid, number, receipt)``.
 
-    `command` is a `@write` method. Every member executes it in the same step that completes the effect, so exactly
+    `command` is a `@write` method. It takes effect in the same step that completes the effect, so exactly
     once. If it is refused or raises, the effect has failed, and runs again. The same holds if the effect does not
     return this value.
 

@@ -7,8 +7,6 @@ later, the command would keep its effect, and the connection would have to be cl
 A `Push` is not allowed, because a RESP3 client does not take it for a reply and would wait for one.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import Any, Final
@@ -48,10 +46,6 @@ class ReplyTypes(enum.IntEnum):
     """A Pydantic model becomes a map of its fields."""
 
 
-_WITH_STANDARD: Final = ReplyTypes.STANDARD
-_WITH_ITERATORS: Final = ReplyTypes.ITERATORS
-
-
 def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) -> Reply:
     """Return `result` as a reply. Raises TypeError or ValueError if it cannot be one."""
     kind = type(result)
@@ -64,9 +58,9 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
     if kind is str:
         result.encode()  # raises for lone surrogates
         return result  # type: ignore[no-any-return]
-    if allowed >= _WITH_STANDARD and issubclass(kind, _STANDARD):
+    if allowed >= ReplyTypes.STANDARD and issubclass(kind, _STANDARD):
         if issubclass(kind, enum.Enum):
-            return reply_of(result.value, depth, _WITH_ITERATORS)
+            return reply_of(result.value, depth, ReplyTypes.ITERATORS)
         return as_text(result)
     if depth == DEPTH_MAX:
         raise ValueError(f"a reply must not be nested more than {DEPTH_MAX} deep")
@@ -76,7 +70,7 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
         return [reply_of(item, depth + 1, allowed) for item in result]
     if isinstance(result, dict):
         return {_key(key, allowed): reply_of(value, depth + 1, allowed) for key, value in result.items()}
-    inner = allowed if allowed >= _WITH_STANDARD else ReplyTypes.PLAIN
+    inner = allowed if allowed >= ReplyTypes.STANDARD else ReplyTypes.PLAIN
     if kind is ByProtocol:
         return ByProtocol(reply_of(result.resp2, depth + 1, inner), reply_of(result.resp3, depth + 1, inner))
     if kind is SetReply:
@@ -89,7 +83,7 @@ def reply_of(result: Any, depth: int = 0, allowed: ReplyTypes = ReplyTypes.ALL) 
     for plain, convert in _PLAIN.items():
         if isinstance(result, plain):
             return reply_of(convert(result), depth)
-    if allowed >= _WITH_ITERATORS and isinstance(result, Mapping | KeysView | ValuesView | ItemsView | Iterator):
+    if allowed >= ReplyTypes.ITERATORS and isinstance(result, Mapping | KeysView | ValuesView | ItemsView | Iterator):
         return reply_of(dict(result.items()) if isinstance(result, Mapping) else list(result), depth, allowed)
     if is_model(kind):
         return _reply_of_model(result, depth, allowed)

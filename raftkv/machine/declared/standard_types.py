@@ -5,22 +5,18 @@ value. The others are text: RFC 3339 for dates and times, and ISO 8601 for durat
 See docs/decisions/state-machines.md#two-apis.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
 from msgspec import inspect
 
 from raftkv.machine.schemas.layouts import types_in
-
-R = TypeVar("R")
 
 TEXT_TYPES: Final[dict[type[inspect.Type], type]] = {
     inspect.DecimalType: Decimal,
@@ -39,7 +35,7 @@ DEPTH_MAX: Final = 64
 _MINUTE: Final = timedelta(minutes=1)
 
 
-def cached_by_class(function: Callable[[type], R]) -> Callable[[type], R]:
+def cached_by_class[R](function: Callable[[type], R]) -> Callable[[type], R]:
     """mypy does not know that a class is hashable."""
     return functools.cache(function)
 
@@ -50,7 +46,7 @@ def contains(annotation: Any, *kinds: type[inspect.Type]) -> bool:
 
 
 def as_text(value: Any) -> str:
-    """For an instance of `TEXT_TYPES`. Raises ValueError."""
+    """Return the text form of an instance of `TEXT_TYPES`. Raises ValueError."""
     if isinstance(value, Decimal):
         return str(value).replace("e", "E")  # the decimal context chooses the letter
     if getattr(value, "tzinfo", None) not in (None, UTC):
@@ -80,7 +76,7 @@ def check_sortable(key: Any, what: str) -> None:
 
 @cached_by_class
 def field_names(cls: type) -> Sequence[str]:
-    """Empty unless this is a dataclass or a Struct."""
+    """Return the field names of a dataclass or a Struct. Empty for any other class."""
     if dataclasses.is_dataclass(cls):
         return tuple(field.name for field in dataclasses.fields(cls))
     return getattr(cls, "__struct_fields__", ())

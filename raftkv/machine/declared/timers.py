@@ -4,37 +4,41 @@ more. Only the index by time is added, which is in no snapshot or checksum.
 See docs/decisions/state-machines.md#timers-and-results.
 """
 
-from __future__ import annotations
-
 import heapq
 import inspect
 import typing
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
 from msgspec.structs import replace
 from sortedcontainers import SortedList
 
+from raftkv.commands.failures import NOT_RECORDED
 from raftkv.commands.replies import Error, Reply
+from raftkv.machine.declared.annotations import annotation_if_defined, bare_signature, without_metadata
 from raftkv.machine.declared.declaration_error import DeclarationError
-from raftkv.machine.declared.decorators import Function, TimerMark, marking
+from raftkv.machine.declared.decorators import TimerMark, marking
 from raftkv.machine.declared.rows import NormalizingKeys, has_several_forms
 from raftkv.machine.declared.signatures import Signature
-from raftkv.machine.declared.state import MISSING, K, Map, UndoLog
+from raftkv.machine.declared.state import MISSING, Map, UndoLog
 from raftkv.machine.interface import Context
 
 PER_ENTRY_MAX: Final = 500
 RETRY_MS: Final = 60_000
 """How long a failed timer is postponed. Replays depend on both numbers, so they must never change."""
 
+UNRECORDED_RETRY_MS: Final = 1000
+"""The same for a timer that waits for its schema to be recorded."""
+
 Method = Callable[[Any, Any], Any]
 Write = Callable[[Signature, Callable[[Any], Any]], Reply]
 """Runs a function of the machine like a write command."""
 
 
-def timer(field: str) -> Callable[[Function], Function]:
+def timer[Function: Callable[..., Any]](field: str) -> Callable[[Function], Function]:
     """Declare the method that runs when a deadline is reached: ``@timer("unpaid_until")``.
 
     `field` names a ``Map[K, int]`` whose values are running times, such as ``self.time_ms + 5000``. At that time,
@@ -47,7 +51,10 @@ def timer(field: str) -> Callable[[Function], Function]:
 
 
 def check_timers(cls: type, fields: Mapping[str, Any], methods: Mapping[str, tuple[object, Method]]) -> None:
-    """`methods`: from `marked_methods`. Raises DeclarationError."""
+    """Check that each timer has a Map of deadlines of its own, and takes a key of that Map.
+
+    `methods`: from `marked_methods`. Raises DeclarationError.
+    """
     owners: dict[str, str] = {}
     for attribute, (mark, method) in methods.items():
         if not isinstance(mark, TimerMark):
@@ -65,16 +72,16 @@ def _takes_key(method: Method, key_type: Any) -> bool:
     if inspect.iscoroutinefunction(method) or inspect.isgeneratorfunction(method) or inspect.isasyncgenfunction(method):
         return False
     try:
-        *_, parameter = inspect.signature(method).bind("self", "key").arguments
+        *_, parameter = bare_signature(method).bind("self", "key").arguments
     except TypeError:
         return False
-    with suppress(NameError, TypeError):  # only classes can be compared
-        annotation = typing.get_type_hints(method).get(parameter, Any)
+    with suppress(TypeError):  # only classes can be compared
+        annotation = without_metadata(annotation_if_defined(method, parameter))
         return annotation is Any or issubclass(typing.get_origin(key_type) or key_type, annotation)
     return True
 
 
-class DeadlineMap(Map[K, int]):
+class DeadlineMap[K](Map[K, int]):
     def __init__(self, undo_log: UndoLog, name: str, key_type: Any) -> None:
         super().__init__(undo_log, name, key_type, int)
         self._by_time: Any = SortedList()
@@ -100,15 +107,18 @@ class DeadlineMap(Map[K, int]):
         self._undo_log.add_undo((setattr, self, "_by_time", self._by_time))
         self._by_time = SortedList()
 
+    def empty(self) -> None:
+        super().empty()
+        self._by_time = SortedList()
+
     @contextmanager
     def loading(self) -> Iterator[None]:
-        self._by_time = SortedList()
         with super().loading():
             yield
         self._by_time.update((deadline_ms, key) for key, deadline_ms in self._values.items())
 
 
-class _NormalizingDeadlineMap(NormalizingKeys[K, int], DeadlineMap[K]):
+class _NormalizingDeadlineMap[K](NormalizingKeys[K, int], DeadlineMap[K]):
     pass
 
 
@@ -141,13 +151,15 @@ class Timer:
             result = self._method(machine, key)
             return Error(result.text) if isinstance(result, Error) else None
 
-        def postpone(_machine: Any) -> None:
-            self.rows[key] = time_ms + RETRY_MS
+        def postpone(delay_ms: int, _machine: Any) -> None:
+            self.rows[key] = time_ms + delay_ms
 
         exceptions_before = len(context.exceptions)
         reply = write(self._signature, call)
-        if isinstance(reply, Error):
-            write(self._signature, postpone)
+        if reply is NOT_RECORDED:
+            write(self._signature, partial(postpone, UNRECORDED_RETRY_MS))
+        elif isinstance(reply, Error):
+            write(self._signature, partial(postpone, RETRY_MS))
             self._postponed = time_ms + RETRY_MS, key
             has_raised = len(context.exceptions) > exceptions_before
             error = context.exceptions.pop()[1] if has_raised else RuntimeError(f"a timer cannot refuse: {reply.text}")
@@ -169,8 +181,14 @@ class Timers:
         """The name of a method whose last failed row is still postponed. Empty if there is none."""
         return next((each.name for each in self._timers.values() if each.is_failing), "")
 
-    def fire_due(self, context: Context, time_ms: int, write: Write) -> None:
-        """The rows are selected once for each entry. Otherwise one that is always due would starve all others."""
+    @property
+    def methods(self) -> list[tuple[str, Method]]:
+        """Each with the name of its signature."""
+        return [(each._signature.name, each._method) for each in self._timers.values()]
+
+    def fire_due(self, context: Context, time_ms: int, write: Write, is_full: Callable[[], bool]) -> None:
+        """The rows are selected once for each entry. Otherwise one that is always due would starve all others.
+        `is_full`: whether the rest has to wait for another entry."""
         if not context._claim_timers() or (first_ms := self.deadline_ms) is None or first_ms > time_ms:
             return
         due = list(islice(heapq.merge(*(each.due(time_ms) for each in self._timers.values())), PER_ENTRY_MAX))
@@ -179,8 +197,10 @@ class Timers:
         for deadline_ms, name, key in due:
             if self._timers[name].rows.get(key) == deadline_ms:
                 self._timers[name].fire(key, context, time_ms, write)
+            if is_full():
+                break
         context.session = session
         requested = context.effects[effects_before:]
         context.effects[effects_before:] = [(at, replace(effect, before_reply=False)) for at, effect in requested]
-        if len(due) == PER_ENTRY_MAX:
+        if len(due) == PER_ENTRY_MAX or is_full():
             context.removed.append(b"")  # the leader then appends further entries, as in a mass expiry of keys

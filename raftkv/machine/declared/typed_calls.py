@@ -5,30 +5,27 @@
 This is the inverse of `signatures.py` and `returned_values.py`.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Generator, Mapping, Sequence
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast, get_args, get_origin
+from typing import Any, Concatenate, cast, get_args, get_origin
 
 from raftkv.machine.declared.argument_types import argument_type
-from raftkv.machine.declared.signatures import SIGNATURE, Signature, is_flag
-from raftkv.machine.declared.typed_replies import typed_reply
+from raftkv.machine.declared.signatures import DECLARE, SIGNATURE, Signature, is_flag
+from raftkv.machine.declared.typed_replies import AmbiguousReply, typed_reply
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
-Declared = Callable[Concatenate[Any, P], R]
+type Declared[**P, R] = Callable[Concatenate[Any, P], R]
 """The function of a command. Its first parameter is the machine, or the database of an extension."""
 
-DeclaredSteps = Callable[Concatenate[Any, P], Generator[Any, Any, R]]
+type DeclaredSteps[**P, R] = Callable[Concatenate[Any, P], Generator[Any, Any, R]]
 """The function of a procedure that is a generator. Its result is what the generator returns."""
 
 
-class TypedCall(Generic[R]):
+class TypedCall[R]:
     """One call. `argv` is its command. Raises TypeError if the arguments do not fit the function."""
 
     def __init__(self, function: Callable[..., R], arguments: Sequence[Any], options: Mapping[str, Any]) -> None:
+        if hasattr(function, DECLARE) and not hasattr(function, SIGNATURE):
+            getattr(function, DECLARE)()
         signature = getattr(function, SIGNATURE, None)
         if signature is None or inspect.ismethod(function):
             raise TypeError(
@@ -44,21 +41,30 @@ class TypedCall(Generic[R]):
 
     def result(self, reply: Any) -> R:
         """Convert the command's reply. Raises TypeError if it does not have the declared type."""
-        returns = _result_type(self._signature.returns)
-        if returns is type(None):  # also without an annotation
-            return cast(R, None if reply == b"OK" else reply)
         try:
+            returns = _result_type(self._signature)
+            if returns is type(None):  # also without an annotation
+                return cast(R, None if reply == b"OK" else reply)
             return cast(R, typed_reply(reply, returns))
+        except NameError as error:
+            problem = f"has an unknown type: {error}. Import its types at module level"
+        except AmbiguousReply:
+            problem = (
+                f"fits several alternatives of {inspect.formatannotation(returns)}. Let them differ in the names of"
+                " their fields, or in a field with a Literal type"
+            )
         except ValueError:
-            raise TypeError(
-                f"'{self._signature.name}' was executed, but its reply {reply!r:.200} is not of type"
-                f" {inspect.formatannotation(returns)}. Check the annotation, and the version that the members run"
-            ) from None
+            problem = (
+                f"is not of type {inspect.formatannotation(returns)}. Check the annotation, and the version that the"
+                " members run"
+            )
+        raise TypeError(f"'{self._signature.name}' was executed, but its reply {reply!r:.200} {problem}")
 
 
-def _result_type(returns: Any) -> Any:
-    if get_origin(returns) is Generator and len(get_args(returns)) == 3:
-        return get_args(returns)[2] or type(None)
+def _result_type(signature: Signature) -> Any:
+    returns = signature.returns
+    if signature.is_of_procedure and get_origin(returns) is Generator:
+        return (*get_args(returns), None, None, None)[2] or type(None)
     return returns
 
 

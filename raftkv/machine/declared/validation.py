@@ -4,8 +4,6 @@ Their results depend on the versions of these libraries, and may depend on the t
 The command gets the argument as it was sent. So a value that a validator would normalize is refused.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable, Mapping
 from functools import cache
@@ -23,7 +21,7 @@ _MESSAGE_LENGTH_MAX: Final = 200
 
 
 def check_by_msgspec(name: str, limit: Any) -> Check:
-    """For one option of `msgspec.Meta`."""
+    """Return a check for one option of `msgspec.Meta`."""
     meta = msgspec.Meta(**{name: limit})
 
     def check(value: Any) -> str | None:
@@ -40,7 +38,7 @@ def check_by_msgspec(name: str, limit: Any) -> Check:
 
 
 def check_by_pydantic(annotation: Any, where: str) -> Check:
-    """Raises DeclarationError."""
+    """Return a check that has Pydantic validate a value against `annotation`. Raises DeclarationError."""
     pydantic = _pydantic(where)
 
     @cache  # at the first use, because the annotation may name a later class
@@ -52,7 +50,7 @@ def check_by_pydantic(annotation: Any, where: str) -> Check:
 
 
 def check_of_class(cls: Any, where: str) -> Check:
-    """For a model, or a dataclass of Pydantic. It leaves out the models inside it."""
+    """Return a check for a model, or a dataclass of Pydantic. It leaves out the models inside it."""
     pydantic = _pydantic(where)
     adapter = cache(lambda: pydantic.TypeAdapter(cls))
     fields = model_fields(cls) or cls.__pydantic_fields__
@@ -106,7 +104,10 @@ def _shown(text: object) -> str:
 
 
 def _is_final(validate: Callable[[Any], Any], result: Any) -> bool:
-    """False for a validator that changes any value, for example by hashing it. The client has run that one."""
+    """Whether validating `result` again leaves it unchanged.
+
+    False for a validator that changes any value, for example by hashing it. The client has run that one.
+    """
     try:
         return bool(validate(result) == result)
     except Exception:

@@ -2,23 +2,25 @@
 
 The search begins at the write's method. It enters built-in collections, and the user's own functions, classes, modules
 and objects. Of their attributes, it takes only those that the code names, so it leaves the data of effects alone.
+A library's collection or queue counts only while it is empty, because only then can a change be undone.
 """
 
-from __future__ import annotations
-
 import inspect
+import queue
 import sys
 from abc import ABC, abstractmethod
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, MutableMapping, MutableSequence, MutableSet
 from contextlib import suppress
 from functools import cached_property, partial
+from itertools import count
 from operator import is_
-from types import CellType, FunctionType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
+from types import CellType, FunctionType, LazyImportType, MemberDescriptorType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-from raftkv.machine.bytecode import names_in
+from raftkv.machine.bytecode import global_variables, names_in
 from raftkv.machine.declared.machine import Machine
+from raftkv.machine.declared.state import Map
 from raftkv.machine.determinism.own_code import OwnCode
 
 ITEMS_MAX: Final = 250_000
@@ -31,6 +33,7 @@ _BASES: Final[dict[type, type]] = {
 }
 _SCALARS: Final = frozenset({bool, bytes, float, int, str, type(None)})
 _MISSING: Final = object()
+_ABSTRACT_MODULES: Final = ("builtins", "collections.abc", "typing", "abc")
 
 
 def collection_base(value: object, own: OwnCode) -> Any:
@@ -39,6 +42,17 @@ def collection_base(value: object, own: OwnCode) -> Any:
     if not issubclass(type(value), tuple(_BASES)):
         return None
     return _BASES.get(next(kind for kind in type(value).__mro__ if not own.has(kind)))
+
+
+def is_empty_of_library(value: Any, own: OwnCode) -> bool:
+    """Whether this is a library's mutable collection or queue, without items."""
+    if issubclass(type(value), queue.Queue | queue.SimpleQueue):
+        return bool(value.empty())
+    is_collection = issubclass(type(value), MutableMapping | MutableSequence | MutableSet)
+    if not is_collection or issubclass(type(value), Map | memoryview) or collection_base(value, own):
+        return False
+    is_own = all(own.has(kind) or kind.__module__ in _ABSTRACT_MODULES for kind in type(value).__mro__)
+    return not is_own and not len(value)
 
 
 class ShallowCopy(ABC):
@@ -83,13 +97,77 @@ class _Items(ShallowCopy):
         return dict.copy(self._collection) if self._base is dict else list(self._base.__iter__(self._collection))
 
     def _is_unchanged(self, content: Any) -> bool:
-        if len(content) != len(self._content) or not all(map(is_, content, self._content)):
+        if len(content) != len(self._content) or not all(map(is_, content, self._content, strict=False)):
             return False
-        return not isinstance(content, dict) or all(map(is_, content.values(), self.values))
+        return not isinstance(content, dict) or all(map(is_, content.values(), self.values, strict=False))
 
     def write(self, content: Any) -> None:
         self._base.clear(self._collection)
         (getattr(self._base, "extend", None) or self._base.update)(self._collection, content)
+
+
+class _EmptyCollection(ShallowCopy):
+    """Watches a library's collection that was empty (`is_empty_of_library`). Any item in it is a change."""
+
+    def __init__(self, name: str, collection: Any) -> None:
+        self._collection = collection
+        super().__init__(name)
+
+    def _read(self) -> Any:
+        return dict(self._collection) if isinstance(self._collection, Mapping) else list(self._collection)
+
+    def _is_unchanged(self, content: Any) -> bool:
+        return not content
+
+    def write(self, content: Any) -> None:
+        self._collection.clear()
+        if content:
+            add = getattr(self._collection, "update", None) or getattr(self._collection, "extend", None)
+            (add or self._collection.__ior__)(content)
+
+
+class _EmptyQueue(ShallowCopy):
+    """The items of a queue can be read only by taking them."""
+
+    def __init__(self, name: str, items: Any) -> None:
+        self._queue = items
+        super().__init__(name)
+
+    def put_back(self) -> Any:
+        taken = []
+        with suppress(queue.Empty):
+            while True:
+                taken.append(self._queue.get_nowait())
+                if isinstance(self._queue, queue.Queue):
+                    self._queue.task_done()
+        return taken or None
+
+    def _read(self) -> Any:
+        return []
+
+    def _is_unchanged(self, content: Any) -> bool:
+        return not content
+
+    def write(self, content: Any) -> None:
+        for each in content:
+            self._queue.put_nowait(each)
+
+
+class _Count(ShallowCopy):
+    """An `itertools.count` cannot be set back. So its change is reported, and stays."""
+
+    def __init__(self, name: str, counter: object) -> None:
+        self._counter = counter
+        super().__init__(name)
+
+    def _read(self) -> Any:
+        return [repr(self._counter)]
+
+    def _is_unchanged(self, content: Any) -> bool:
+        return bool(content == self._content)
+
+    def write(self, content: Any) -> None:
+        return
 
 
 class _Attributes(ShallowCopy):
@@ -117,7 +195,7 @@ class _Attributes(ShallowCopy):
     def _is_first_use(self, name: str, value: object) -> bool:
         """Whether an import or a `cached_property` has set the attribute."""
         is_cached = type(inspect.getattr_static(type(self._owner), name, None)) is cached_property
-        was_lazy = type(self._content.get(name)).__name__ == "lazy_import"  # the `lazy` statement of Python 3.15
+        was_lazy = type(self._content.get(name)) is LazyImportType
         return issubclass(type(value), ModuleType) or was_lazy or (is_cached and name not in self._content)
 
     def write(self, content: Any) -> None:
@@ -143,7 +221,7 @@ class _Slot(ShallowCopy):
     def _read(self) -> list[Any]:
         try:
             return [self._descriptor.__get__(self._owner)]
-        except (AttributeError, ValueError):
+        except AttributeError, ValueError:
             return []
 
     def _is_unchanged(self, content: Any) -> bool:
@@ -165,17 +243,20 @@ class OutsideData:
         self.names: set[str] = set()
         """The names in the code that the write may run."""
 
+        self._variables: set[str] = set()
+        """Those of `names` that are global variables. An attribute may have the name of another variable."""
+
         self._copies: list[ShallowCopy] = []
         self._pending: deque[tuple[str, Any]] = deque()
-        self._seen: set[int] = set()
+        self._seen: set[object] = set()
         self._items_left = 0
 
     def copy(self) -> list[ShallowCopy]:
         """A search may find further code, whose names then need another search."""
         while True:
-            names = len(self.names)
+            counts = len(self.names), len(self._variables)
             self._search()
-            if len(self.names) == names:
+            if (len(self.names), len(self._variables)) == counts:
                 copies, self._copies = self._copies, []
                 return copies
 
@@ -204,9 +285,14 @@ class OutsideData:
         elif issubclass(kind, tuple):
             if self._affords(tuple.__len__(value)):
                 self._add(name, list(tuple.__iter__(value)))
+        elif kind is count:
+            self._copies.append(_Count(name, value))
         else:
             if (base := collection_base(value, self._own)) and self._affords(base.__len__(value)):
                 self._add_copy(_Items(name, value, base))
+            elif is_empty_of_library(value, self._own):
+                is_queue = isinstance(value, queue.Queue | queue.SimpleQueue)
+                self._copies.append((_EmptyQueue if is_queue else _EmptyCollection)(name, value))
             if kind is SimpleNamespace or self._own.has(value):
                 self._visit_own(value)
 
@@ -218,10 +304,11 @@ class OutsideData:
         if code not in self._functions:
             self._functions.add(code)
             self.names.update(names_in(code))
-        self._add_attributes(None, function.__globals__, self.names)
+            self._variables.update(self.names if "globals" in code.co_names else global_variables(code))
+        self._add_attributes(None, function.__globals__, self._variables)
         self._add("a default value", (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()))
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-            # From Python 3.14 on, annotations refer to their class's namespace, in which libraries keep caches.
+            # Annotations refer to their class's namespace, in which libraries keep caches.
             if name != "__classdict__":
                 self._add_copy(_Slot(name, cell, vars(CellType)["cell_contents"]))
 
@@ -252,9 +339,9 @@ class OutsideData:
 
     def _add_attributes(self, owner: object, namespace: Mapping[str, Any], names: set[str]) -> None:
         if isinstance(namespace, dict):  # the functions of a module share it
-            if id(namespace) in self._seen:
+            if (key := (id(namespace), owner is None)) in self._seen:
                 return
-            self._seen.add(id(namespace))
+            self._seen.add(key)
         self._copies.append(attributes := _Attributes(owner, namespace, names))
         self._pending.extend(attributes.items)
 

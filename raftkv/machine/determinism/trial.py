@@ -1,16 +1,12 @@
-"""Executes writes of a `Machine` on trial, outside of the log, and rolls them back.
+"""Only for data format 12: executes writes of a `Machine` on trial, outside of the log, and rolls them back.
 
 A trial executes its command twice. It finds a call of a clock or of a source of random numbers, a change of data
 outside of fields, and results that differ between the two executions. A call or a change that does not recur is a first
 use, as when a library initializes itself, and does not count.
 """
 
-from __future__ import annotations
-
-import inspect
 import logging
 import sys
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -22,14 +18,15 @@ from msgspec.structs import replace
 from raftkv.commands.replies import Error
 from raftkv.errors import Fatal
 from raftkv.machine.declared.declaration import MethodHandler
+from raftkv.machine.declared.executor import has_interrupted_map
 from raftkv.machine.declared.machine import Machine, executor_of
 from raftkv.machine.declared.returned_values import reply_of
 from raftkv.machine.declared.state import Undo
-from raftkv.machine.determinism.load_check import mistakes_of, stored_classes
-from raftkv.machine.determinism.mistakes import Cause, Mistake
-from raftkv.machine.determinism.outside_data import OutsideData
+from raftkv.machine.determinism.load_check import methods_beside_commands, mistakes_of, stored_classes
+from raftkv.machine.determinism.mistakes import IN_MACHINE, IN_SETUP, Cause, Mistake
 from raftkv.machine.determinism.own_code import OwnCode
 from raftkv.machine.determinism.trap import Trap
+from raftkv.machine.determinism.watched_writes import WatchedWrite
 from raftkv.machine.interface import Context
 
 EVENTS_MAX: Final = 5000
@@ -42,26 +39,25 @@ _ROLL_BACK: Final = Error("ERR this was a trial")
 is_in_trial: Final = ContextVar("is_in_trial", default=False)
 
 
-class WriteMethod:
-    """One write method. `suspected`: what the scan and earlier trials have found in it."""
+FINALIZE: Final = "Or finalize the upgrade of raftkv first, which lifts this rule"
 
-    def __init__(self, handler: MethodHandler, suspected: list[Mistake], data: OutsideData) -> None:
+
+class WriteMethod(WatchedWrite):
+    def __init__(self, machine: Machine, handler: MethodHandler) -> None:
+        super().__init__(machine, handler.signature.name, handler.call)
         self.handler = handler
-        self.suspected = suspected
-        self.data = data
-
-    def at_definition(self, cause: Cause, subject: str) -> Mistake:
-        code = inspect.unwrap(self.handler.call).__code__
-        return Mistake(code.co_filename, code.co_firstlineno, cause, subject)
-
-    def changing(self, name: str) -> Mistake:
-        """Only the scan knows the line of a change."""
-        changes = (each for each in self.suspected if each.cause is Cause.DATA)
-        named = (each for each in changes if name.endswith(each.subject.partition("[")[0].rpartition(".")[2]))
-        return next(named, None) or self.at_definition(Cause.DATA, name)
 
     def refusal(self, mistake: Mistake) -> Error:
-        return Error(f"ERR '{self.handler.signature.name}' is refused, and nothing was changed: {mistake.text()}")
+        refusal = super().refusal(mistake)
+        return refusal if mistake.cause is Cause.DATA else Error(f"{refusal.text}. {FINALIZE}")
+
+
+def refusals_before_outcomes(machine: Machine) -> list[str]:
+    """Like `refusals_at_load`, for the code that cannot be tried. A blocking command may run long after its trial."""
+    classes = stored_classes(machine)
+    found = [(each, IN_MACHINE) for each in mistakes_of(machine, classes, *methods_beside_commands(machine))]
+    found += [(each, IN_SETUP) for each in mistakes_of(machine, classes, type(machine).setup)]
+    return list(dict.fromkeys(each.text(edits) for each, edits in found if each.cause is not Cause.DATA))
 
 
 class Trials:
@@ -69,14 +65,13 @@ class Trials:
 
     def __init__(self, machine: Machine) -> None:
         self._machine, self._executor = machine, executor_of(machine)
-        self._own, classes = OwnCode.of_class(type(machine)), stored_classes(machine)
+        self._own = OwnCode.of_class(type(machine))
         self.writes: dict[bytes, WriteMethod] = {}
         """By the name of the command, in lowercase."""
 
         for name, handler in self._executor.declaration.handlers.items():
             if handler.writes and name == name.lower():
-                data = OutsideData(machine, self._own, [handler.call, *classes])
-                self.writes[name] = WriteMethod(handler, mistakes_of(machine, classes, handler.call), data)
+                self.writes[name] = WriteMethod(machine, handler)
         self._undo: list[Undo] = []
 
     def write_of(self, argv: list[bytes]) -> WriteMethod | None:
@@ -161,20 +156,14 @@ class Trials:
             with _without_logging(), trap:
                 if handler.condition is None or executor.execute(machine, handler.condition, argv) is True:
                     executor.execute(machine, replace(handler, call=call), argv)
-        except (Fatal, KeyboardInterrupt):
+        except Fatal, KeyboardInterrupt:
             raise
         except BaseException as error:
-            if _may_have_torn_state(error):
+            if has_interrupted_map(error):
                 raise
         finally:
             vars(machine).update(outside_of_undo_log)
         return context.digests
-
-
-def _may_have_torn_state(error: BaseException) -> bool:
-    """Whether an exception such as RecursionError has interrupted a `Map`. The member then restarts from its log."""
-    modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__))
-    return any(each.endswith(("declared.state", "declared.rows", "declared.timers")) for each in modules)
 
 
 @contextmanager

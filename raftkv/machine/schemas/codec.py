@@ -5,8 +5,6 @@ left out while it has its default, until it is recorded. Data that lacks a recor
 If the classes match the record, nothing is converted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from itertools import chain, count, cycle
@@ -29,7 +27,7 @@ from raftkv.machine.schemas.layouts import (
 )
 from raftkv.machine.schemas.schema import FieldShape, TypeShape
 
-_SCALARS: Final = frozenset({bytes, str, int, float, bool, type(None)})
+SCALARS: Final = frozenset({bytes, str, int, float, bool, type(None)})
 
 
 class FieldInUse(SchemaChanged):
@@ -87,7 +85,7 @@ class Codec:
 
     def stored(self, value: Any) -> Any:
         """Return what to encode in place of `value`."""
-        if not self.converts_writes or type(value) in _SCALARS:
+        if not self.converts_writes or type(value) in SCALARS:
             return value
         if (layout := self._layouts.get(type(value))) is not None:
             fields = self.stored_fields(value, layout)
@@ -146,7 +144,7 @@ class Codec:
         if self.on_loading is not None:
             self.on_loading(data, layout)
         if change is not None:
-            _check_dropped(data, layout.cls, change)
+            check_dropped(data, layout.cls, change)
         fields = {}
         for name, field in layout.fields.items():
             if name in data:
@@ -169,7 +167,7 @@ class Codec:
             self.on_loading = on_loading
 
 
-def _check_dropped(data: dict[str, Any], cls: type, change: ClassChange) -> None:
+def check_dropped(data: dict[str, Any], cls: type, change: ClassChange) -> None:
     for name, field in chain(change.lacking.items(), change.unused.items()):
         if name in data and not _is_encoded(data[name], field.default or b""):
             raise (FieldInUse if name in change.lacking else SchemaChanged)(

@@ -4,8 +4,6 @@ A type may gain fields with defaults, alternatives and choices, and may change i
 holds no data, which the codec checks in each value. Everything else needs a declaration.
 """
 
-from __future__ import annotations
-
 import enum
 import logging
 from collections.abc import Collection, Iterator

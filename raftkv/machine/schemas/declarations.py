@@ -4,26 +4,22 @@ A renamed field keeps its first name in snapshots, values and digests. So a rena
 members can run side by side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftkv.machine.declared.declaration_error import DeclarationError
-
-Class = TypeVar("Class", bound=type)
 
 _RENAMED: Final = "__raftkv_renamed__"
 _REMOVED: Final = "__raftkv_removed__"
 
 
-def renamed(name: str, /, *, to: str) -> Callable[[Class], Class]:
+def renamed[Class: type](name: str, /, *, to: str) -> Callable[[Class], Class]:
     """Declare that a field of this machine or stored class has a new name. On a machine, it may also be an option
     or a durable effect. The data keeps the old name, so keep the declaration."""
     return _declaring(_RENAMED, name, to)
 
 
-def removed(name: str, /, *, migrated_in: int = 0) -> Callable[[Class], Class]:
+def removed[Class: type](name: str, /, *, migrated_in: int = 0) -> Callable[[Class], Class]:
     """Declare that a field of this machine or stored class is gone, and that its stored values may be dropped.
     On a machine, it may also be an option or a durable effect, whose pending calls are dropped.
 
@@ -32,7 +28,7 @@ def removed(name: str, /, *, migrated_in: int = 0) -> Callable[[Class], Class]:
     return _declaring(_REMOVED, name, migrated_in)
 
 
-def _declaring(attribute: str, name: str, value: object) -> Callable[[Class], Class]:
+def _declaring[Class: type](attribute: str, name: str, value: object) -> Callable[[Class], Class]:
     if not isinstance(name, str):
         raise DeclarationError(f"give the name of the field as a string, not {name!r}")
 
@@ -70,7 +66,10 @@ def removed_names(cls: type) -> Mapping[str, int]:
 
 
 def check_declarations(cls: type, names: Collection[str]) -> None:
-    """`names`: all that the class has. Raises DeclarationError."""
+    """Check the names that a class declares as renamed or removed against its present names.
+
+    `names`: all that the class has. Raises DeclarationError.
+    """
     renames = _declared(cls, _RENAMED)
     gone = [*renames, *_declared(cls, _REMOVED)]
     for name in gone:
@@ -81,6 +80,12 @@ def check_declarations(cls: type, names: Collection[str]) -> None:
             raise DeclarationError(f"{cls.__name__} declares that {old!r} is renamed to {new!r}, which it lacks")
         if list(renames.values()).count(new) > 1:
             raise DeclarationError(f"{cls.__name__} renames two fields to {new!r}")
+
+
+def how_to_keep(cls: type, name: str) -> str:
+    """Return advice on how to keep a field whose name is that of a constant."""
+    field = name.lower() if name != name.lower() else f"{name}_value"
+    return f'call the field {field}, and put @raftkv.renamed("{name}", to="{field}") above the class {cls.__name__}'
 
 
 def how_to_declare(cls: type, name: str, added: Collection[str] = ()) -> str:

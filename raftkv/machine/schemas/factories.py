@@ -1,7 +1,5 @@
 """Tells a `default_factory` such as `list` from one such as `uuid4`, whose result differs between members."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """The fields of a user's class, in one form for Structs, dataclasses, named tuples and typed dicts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -14,7 +12,10 @@ ClassType = inspect.StructType | inspect.DataclassType | inspect.NamedTupleType 
 
 
 class ClassLayout(NamedTuple):
-    """fields: by stored name. is_array: the values are stored by position. tag: (field, value) of a tagged Struct."""
+    """The fields of one class, and how they are stored.
+
+    fields: by stored name. is_array: the values are stored by position. tag: (field, value) of a tagged Struct.
+    """
 
     cls: type
     fields: dict[str, inspect.Field]
@@ -34,7 +35,7 @@ class ClassLayout(NamedTuple):
 
 
 def layout_of(info: ClassType) -> ClassLayout:
-    """Raises DeclarationError."""
+    """Return the layout of a class, with its renames applied. Raises DeclarationError."""
     cls = getattr(info.cls, "__origin__", info.cls)  # of a generic class
     check_declarations(cls, [each.name for each in info.fields])
     fields = {}
@@ -61,7 +62,7 @@ def alternatives_of(info: inspect.Type) -> tuple[inspect.Type, ...]:
 
 
 def parts_of(info: inspect.Type) -> tuple[inspect.Type, ...]:
-    """See `TypeShape.parts`."""
+    """Return the types directly inside a union or a container, as in `TypeShape.parts`."""
     match info:
         case inspect.UnionType():
             return info.types

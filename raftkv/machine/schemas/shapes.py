@@ -4,8 +4,6 @@ The argument `changed` (`Comparison.changed`) has what the new shape inherits fr
 shape is that of format 0.6, which has neither the names of enum members nor the results of factories.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -59,14 +57,14 @@ def class_shape(
 
 
 def _order_of(layout: ClassLayout, change: ClassChange | None) -> tuple[str, ...]:
-    """See `TypeShape.order`. It stays while the fields do, because members need not agree on it."""
+    """Return the value for `TypeShape.order`. It stays while the fields do, because members need not agree on it."""
     if change is not None and change.recorded.order and change.names == list(layout.fields):
         return change.recorded.order
     return () if layout.order == list(layout.fields) else tuple(layout.order)
 
 
 def encoded_default(field: inspect.Field, changed: ClassChanges | None = None) -> bytes | None:
-    """See `FieldShape.default`."""
+    """Return the value for `FieldShape.default`."""
     if field.required:
         return None
     is_literal = field.default_factory in (msgspec.NODEFAULT, list, dict)
@@ -74,7 +72,7 @@ def encoded_default(field: inspect.Field, changed: ClassChanges | None = None) -
         return b""
     try:
         return encode(Codec([field.type], changed).stored(default_of(field)))
-    except (TypeError, OverflowError):  # such as msgspec.UNSET
+    except TypeError, OverflowError:  # such as msgspec.UNSET
         return b""
 
 

@@ -3,7 +3,7 @@
 calls.py       the commands of a transaction, with their specs and keys
 allowance.py   how much work its writes may do
 bound.py       bounds their cost from the sizes of arguments and values. This admits nearly all transactions
-dry_run.py     measures the cost of the others, on the keyspace of view.py, unless certain_work.py knows it
+dry_run.py     measures the cost of the others, on the keyspace of keyspace_copy.py, unless certain_work.py knows it
 check.py       the decision
 version_14.py  the rules for older entries
 

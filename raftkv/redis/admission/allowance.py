@@ -6,8 +6,6 @@ Work that is proportional to the request and to the stored data always fits. Bey
 - Each command has a share that follows from its arguments. No other command can use it, so padding buys no work.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.redis.admission.bound import EMPTY

@@ -1,6 +1,8 @@
-"""Bounds the cost of each command of a transaction before any of them has run."""
+"""Bounds the cost of each command of a transaction before any of them has run.
 
-from __future__ import annotations
+A dry run has to execute the writes of a transaction to learn their cost. A bound follows from the sizes of arguments
+and values, so nearly all transactions need no dry run.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -43,7 +45,8 @@ def _edit_bound(creation_units: int, argv: list[bytes]) -> int:
 
 
 def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | None:
-    """A shortcut for `Forecast` that looks at no key. None: there is a script, a wrapper or other metered work. Hot."""
+    """Bound the cost without looking at any key, as a shortcut for `Forecast`. None: there is a script, a wrapper or
+    other metered work."""
     specs = keyspace.registry.commands
     units = 0
     for argv in commands:
@@ -61,7 +64,8 @@ def bound_of_edits(keyspace: Keyspace, commands: list[list[bytes]]) -> int | Non
 
 
 def bound_of_extensions(keyspace: Keyspace, commands: list[list[bytes]], databases: Mapping[int, int]) -> int | None:
-    """A shortcut for `Forecast`, with the same sum. None: not all commands have one key and a declared bound. Hot."""
+    """Add up the declared bounds, as a shortcut for `Forecast` with the same sum. None: not all commands have one key
+    and a declared bound."""
     specs, with_one_key = keyspace.registry.commands, keyspace.registry.keys.with_one_key
     added_bytes: dict[bytes, int] = {}
     total = 0

@@ -3,8 +3,6 @@
 A *metered* command can be much more work than its arguments are long, so it takes its cost from a budget.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import product
 from typing import Final
@@ -28,7 +26,9 @@ _METERED_OPTIONS: Final = frozenset(
 
 
 class QueuedCall(msgspec.Struct, gc=False):
-    """spec: None for the effects of a command on copies.
+    """One command of a transaction.
+
+    spec: None for the effects of a command on copies.
     keys: their names, whatever their databases are. None: it may use any key.
     """
 
@@ -41,12 +41,13 @@ class QueuedCall(msgspec.Struct, gc=False):
 
     @property
     def edits_in_place(self) -> bool:
-        """False: it only reads, replaces or deletes whole values, as SUNIONSTORE does."""
+        """Whether the command may edit a value. False: it only reads, replaces or deletes whole values, as SUNIONSTORE
+        does."""
         return not (isinstance(self.spec, Spec) and self.spec.replaces)
 
 
 def has_more_metered(specs: Mapping[bytes, Command], commands: list[list[bytes]], count_max: int) -> bool:
-    """Whether more than `count_max` of these commands may be metered or be scripts. Hot."""
+    """Whether more than `count_max` of these commands may be metered or be scripts."""
     count = 0
     for argv in commands:
         spec = specs.get(argv[0]) if argv else None
@@ -62,7 +63,7 @@ def has_metered_option(spec: Command, argv: list[bytes]) -> bool:
 
 
 def _spec_of(keyspace: Keyspace, argv: list[bytes]) -> Command | None:
-    """None: the machine rejects the command before it calls a handler."""
+    """Return the command's spec, or None if the machine rejects the command before it calls a handler."""
     specs = keyspace.registry.commands
     spec = (specs.get(argv[0]) or specs.get(argv[0].lower())) if argv else None
     if spec is None or not fits(spec.arity, len(argv)):

@@ -3,8 +3,6 @@
 A thousand SUNIONSTOREs of a set that the transaction does not change cost exactly a thousand times as much as one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.command import Command

@@ -1,6 +1,8 @@
-"""Admits or refuses a transaction. Nothing here changes the state."""
+"""Admits or refuses a transaction. Nothing here changes the state.
 
-from __future__ import annotations
+Every member executes EXEC in one step, so 100,000 SUNIONSTOREs of a large set would stop the whole cluster. Such a
+transaction is refused before its first write.
+"""
 
 from collections.abc import Mapping
 
@@ -17,12 +19,12 @@ from raftkv.redis.scripting.runner import translation_steps
 
 
 def needs_admission(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
-    """Whether a transaction has enough metered commands to be refused. Hot."""
+    """Whether a transaction has enough metered commands to be refused."""
     return len(commands) > UNBOUNDED_COMMANDS_MAX and has_more_metered(specs, commands, UNBOUNDED_COMMANDS_MAX)
 
 
 def is_light(keyspace: Keyspace, commands: list[list[bytes]]) -> bool:
-    """Whether a transaction is within all limits, whatever its keys hold. Most are, and need no other check. Hot."""
+    """Whether a transaction is within all limits, whatever its keys hold. Most are, and need no other check."""
     units = bound_of_edits(keyspace, commands)
     return units is not None and units <= TRANSACTION_COST_MAX
 

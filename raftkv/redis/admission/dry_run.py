@@ -1,11 +1,9 @@
-"""Measures the cost of writes by executing them on a copy-on-write view of the keyspace.
+"""Measures the cost of writes by executing them on a lazy copy of the keyspace.
 
-One ZADD would make the view copy a whole sorted set. So the first run skips such edits of large collections, and
+One ZADD would copy a whole sorted set. So the first run skips such edits of large collections, and
 assumes that each later command processes all their arguments. That is an estimate: if it does not fit, an exact run
 decides.
 """
-
-from __future__ import annotations
 
 from contextlib import closing
 from typing import Final
@@ -13,7 +11,7 @@ from typing import Final
 from raftkv.redis.admission.allowance import WriteAllowance
 from raftkv.redis.admission.calls import QueuedCall, relevant_calls
 from raftkv.redis.admission.certain_work import exceeds_allowance
-from raftkv.redis.admission.view import KeyspaceView, is_slow_to_copy
+from raftkv.redis.admission.keyspace_copy import KeyspaceCopy, is_slow_to_copy
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.limits import NEW_BYTES_PER_UNIT, Budget
 from raftkv.redis.handlers import costs
@@ -42,15 +40,15 @@ class _DryRun:
 
     def fits(self, calls: list[QueuedCall], base: int) -> bool:
         allowance = WriteAllowance(self._keyspace, base)
-        with closing(KeyspaceView(self._keyspace)) as view:
-            budget = view.budget = Budget()
+        with closing(KeyspaceCopy(self._keyspace)) as keyspace_copy:
+            budget = keyspace_copy.budget = Budget()
             for call in calls:
                 before = budget.units
                 budget.units_max = before + allowance.begin(call)
-                if self._skips_edits and _edits_large_collection(view.databases[call.database], call):
+                if self._skips_edits and _edits_large_collection(keyspace_copy.databases[call.database], call):
                     self.skipped_units += len(call.argv) - 1 + sum(map(len, call.argv)) // NEW_BYTES_PER_UNIT
                     continue
-                view.execute(call)
+                keyspace_copy.execute(call)
                 units = budget.units - before
                 self._keyspace.budget.add(units + self._copying_cost(call))
                 if call.is_metered:

@@ -1,7 +1,5 @@
 """Makes copies of keys, within a size limit. This never changes the state."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Final
@@ -20,6 +18,7 @@ from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.module.value import ModuleValue
 from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.set.expiring import ExpiringSet
 from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.stream.value import Stream
 from raftkv.redis.types.string.rope import String
@@ -35,7 +34,9 @@ _CHUNK_PIECES: Final = 4096
 
 
 class KeyCopy(msgspec.Struct, array_like=True):
-    """time_ms: the running time from which `ttl_ms` and the times in `chunks` count.
+    """A copy of one key: its whole value, or an excerpt.
+
+    time_ms: the running time from which `ttl_ms` and the times in `chunks` count.
     ttl_ms: an absolute deadline stands here as it is stored.
     chunks: of the whole value. Without any, `excerpt` has commands that make a value with the needed part.
     """
@@ -46,6 +47,7 @@ class KeyCopy(msgspec.Struct, array_like=True):
     ttl_ms: int | None
     chunks: list[ValueChunk] = []
     excerpt: list[list[bytes]] = []
+    is_protected: bool = False
 
     @property
     def size_bytes(self) -> int:
@@ -66,6 +68,11 @@ decode_copies: Final = msgspec.msgpack.Decoder(list[KeyCopy]).decode
 
 def _size_of(pieces: Sequence[bytes]) -> int:
     return sum(map(len, pieces)) + PIECE_BYTES * len(pieces)
+
+
+def _filler(names: Sequence[bytes]) -> bytes:
+    """Return a name that stands for all other members."""
+    return b"_" * (1 + max(map(len, names), default=0))
 
 
 class Copier:
@@ -89,9 +96,11 @@ class Copier:
             time_ms = keyspace.clock_ms
         codec = keyspace.registry.type_of(value).codec
         ttl_ms = deadline_ms if deadline_ms is None or is_absolute(deadline_ms) else max(1, deadline_ms - time_ms)
-        copy = KeyCopy(key, codec.type_name, time_ms, ttl_ms)
+        copy = KeyCopy(key, codec.type_name, time_ms, ttl_ms, is_protected=key in db.protected.members)
         if not need.is_whole and isinstance(value, ModuleValue):
             value = ModuleValue(value.type_name, value.version, ())  # only its type matters
+        elif not need.is_whole and type(value) is ExpiringSet:
+            value = self._part_with_deadlines(key, need)
         elif not need.is_whole:
             copy.excerpt = self._excerpt(key, need)
             self.count(key, [*chain.from_iterable(copy.excerpt)])
@@ -113,12 +122,13 @@ class Copier:
 
     def _excerpt(self, key: bytes, need: KeyNeed) -> list[list[bytes]]:
         value, names = self._db.peek(key), list(dict.fromkeys(need.names))
-        filler = b"_" * (1 + max(map(len, names), default=0))  # it stands for all other members
+        filler = _filler(names)
         if isinstance(value, List):
             elements = [each for ends in self._ends(key, need) for each in value.elements.range(*ends)]
             return [[b"RPUSH", key, *(elements or [filler])]]
         if isinstance(value, SortedSet):
             pairs = [each for ends in self._ends(key, need) for each in value.pairs(*ends)] or [(0.0, filler)]
+            pairs += [(value.members[each], each) for each in names if need.ends and each in value.members]
             return [[b"ZADD", key, *(arg for score, member in pairs for arg in (b"%r" % score, member))]]
         if isinstance(value, Set):
             members = [each for each in names if each in value.members]
@@ -127,6 +137,16 @@ class Copier:
             groups = [filler, *(each for each in names if each in value.groups)]
             return [[b"XGROUP", b"CREATE", key, each, b"0", b"MKSTREAM"] for each in groups]
         return [[b"HSET", key, filler, b""] if isinstance(value, Hash) else [b"SET", key, b""]]
+
+    def _part_with_deadlines(self, key: bytes, need: KeyNeed) -> ExpiringSet:
+        """Commands could not make this excerpt, because a deadline may pass while the key is locked."""
+        value = self._db.peek_as(key, Set)
+        assert value is not None
+        members = dict.fromkeys(each for each in need.names if each in value.members)
+        deadlines = {each: value.deadlines[each] for each in members if each in value.deadlines}
+        if len(members) < len(value):
+            members[_filler(need.names)] = None
+        return ExpiringSet(members, deadlines)
 
     def _ends(self, key: bytes, need: KeyNeed) -> list[tuple[int, int]]:
         """Return (start, stop) of the needed elements."""

@@ -4,8 +4,6 @@ Groups have different running times. A new TTL counts from the entry that applie
 the command has not changed stays exactly as it is, however often its key is copied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final
@@ -24,7 +22,9 @@ from raftkv.redis.scripting.host import sha_of
 
 
 class KeyWrite(msgspec.Struct, array_like=True):
-    """copy: None if the key is deleted.
+    """The new state of one key.
+
+    copy: None if the key is deleted.
     is_noticed: whether it counts as a change for WATCH. XREADGROUP, for example, does not.
     copied_ms: if the value was changed in place, the `KeyCopy.time_ms` with which it has left this group.
     """
@@ -37,7 +37,9 @@ class KeyWrite(msgspec.Struct, array_like=True):
 
 
 class GroupEffects(msgspec.Struct, array_like=True):
-    """commands: those of a partial command (`needs.py`). Any other has `writes` and `events`.
+    """The effects of one command in one group.
+
+    commands: those of a partial command (`needs.py`). Any other has `writes` and `events`.
     script: the text of an EVAL, for the cache. reply, messages: only one of the groups has them.
     """
 
@@ -90,3 +92,4 @@ def _write(db: Database, write: KeyWrite) -> None:
     if write.is_noticed:
         db.touch(write.name)
     db.put_in(write.name, value, db.expires.get(write.name) if write.keeps_ttl else new_deadline_ms)
+    db.set_protected(write.name, copy.is_protected)

@@ -1,6 +1,8 @@
-"""A machine outside the replicated state, which executes commands on copies of keys."""
+"""A machine outside the replicated state, which executes commands on copies of keys.
 
-from __future__ import annotations
+No group has all keys of a cross-shard command such as SUNIONSTORE. So one member loads copies of these keys into this
+machine, runs the ordinary handler, and notes what it has changed.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
@@ -10,7 +12,7 @@ from msgspec.structs import replace
 from raftkv.commands.failures import MEMORY_FULL
 from raftkv.commands.refusals import Refused, undeclared_key
 from raftkv.commands.replies import Error, Reply
-from raftkv.commands.slots import SPREAD, DatabaseOwner
+from raftkv.commands.slots import SHARDED, DatabaseOwner
 from raftkv.machine.changes import EVERY_KEY
 from raftkv.machine.envelope import unwrap
 from raftkv.machine.interface import Context, only_moves
@@ -60,7 +62,7 @@ class Scratch:
         keyspace.notify(self._recorder)
         keyspace.track(EVERY_KEY)
         # It is no group and owns no slot, so scripts reach only their declared keys.
-        keyspace.group = SPREAD
+        keyspace.group = SHARDED
         self._scripts = Budget(script_steps=0)
         """Has what the scripts of the present transaction share. Their steps are not in `units` yet."""
 
@@ -73,17 +75,23 @@ class Scratch:
     def begin(
         self, model: Keyspace, libraries: Libraries, database: int, copies: Iterable[KeyCopy], now: Context
     ) -> None:
-        """model: has the settings and the meter. now: has the times, the version and a seed."""
+        """Load the copies, and prepare to execute commands on them.
+
+        model: has the settings and the meter. now: has the times, the version and a seed.
+        """
         keyspace = self._keyspace
         keyspace.meter = model.meter
         keyspace.configure_thresholds(model.configured_thresholds)
-        keyspace.spread = dict.fromkeys(range(len(keyspace.databases)), model.spread.get(database, DatabaseOwner(1, 0)))
+        keyspace.sharded = dict.fromkeys(
+            range(len(keyspace.databases)), model.sharded.get(database, DatabaseOwner(1, 0))
+        )
         keyspace.missed_keys, keyspace.cluster_version = [], model.cluster_version
         keyspace.extension_settings = model.extension_settings
         keyspace.subscribers = model.live_subscribers  # only this member executes the commands
         keyspace.meter.run_read = model.meter.run_read
         keyspace.scripts.steps_max = model.scripts.steps_max
         keyspace.host.runner.work = model.host.runner.work  # a script that only runs on copies must not stay untried
+        keyspace.finished_scripts = model.finished_scripts
         keyspace.scripts.libraries, keyspace.scripts.functions = libraries
         self._now, self._db, self.units = now, keyspace.databases[database], 0
         time_ms = keyspace.log_time_ms = now.time_ms
@@ -94,6 +102,7 @@ class Scratch:
                 self._excerpts.add(copy.name)
             value = self._db.values[copy.name] if copy.excerpt else copy.value(self.registry, time_ms)
             self._db.put_in(copy.name, value, None if copy.ttl_ms is None else postponed(later(copy.ttl_ms, time_ms)))
+            self._db.set_protected(copy.name, copy.is_protected)
             self._copied_ms[copy.name] = copy.time_ms
             self._latest[copy.name] = copy
 
@@ -182,7 +191,7 @@ class Scratch:
         if not is_automatic(self._keyspace):
             self._count_scripts()
         if (known := as_partial(argv)) is not None:
-            for key, each in () if isinstance(reply, Error) else known.effects(reply):
+            for key, each in () if isinstance(reply, Error) else known.commands_after(db, reply):
                 copiers[groups[key]].count(key, each)
                 effects[groups[key]].commands.append(each)
             return reply, effects
@@ -235,7 +244,8 @@ class Scratch:
         return argv[0].lower() != b"xreadgroup" and not has_allow_oom_flag(self._keyspace, argv)
 
     def _may_have_changed(self, key: bytes, old: Stored | None) -> bool:
-        """As in Redis, changes of consumer groups are not signaled, and neither is a string that BITFIELD extends."""
+        """Whether a key may have changed without a signal. As in Redis, changes of consumer groups are not signaled,
+        and neither is a string that BITFIELD extends."""
         value = self._db.values.get(key)
         is_changed = isinstance(value, Stream | Rope) or (isinstance(value, bytes) and not is_same(value, old))
         return is_changed and key not in self._excerpts

@@ -3,8 +3,6 @@
 In a sharded database, it is stored, locked and moved as if it were the key CATALOG_KEY. So it has one owner.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from typing import Final
@@ -25,7 +23,7 @@ CatalogChanges = dict[bytes, bytes | None]
 
 
 class Catalog:
-    """It never changes. The empty one has an empty `digest`."""
+    """The immutable catalog of one database. The empty one has an empty `digest`."""
 
     __slots__ = ("digest", "encoded", "entries")
 

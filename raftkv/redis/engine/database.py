@@ -1,18 +1,20 @@
 """The keyspace of the Redis machine: numbered databases that share one running time.
 
-A database has three parts:
+A database has four parts:
 
     values       key -> value
     expires      key -> deadline, for keys that expire (deadlines.py)
     deadlines    the pairs (deadline, key) in order, to find the next one (types/order.py)
+    protected    the keys that are never evicted. A key stays so while it exists, whatever value it gets
 
 The time comes from the log: a key is gone if the last applied entry has reached its deadline. Each entry first
 removes keys whose deadline has passed, and then runs its commands. It removes SWEEP_KEYS_MAX keys at most. Otherwise a
 million keys with the same deadline would stop the member. If some are left, `overdue` is true, and only then does a
 look-up compare times. Which keys are removed depends on deadlines and keys alone.
 
-Fields of hashes expire by the same rules. `hashes` finds the next ones (field_expiry.py), an entry removes
-SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left. A key is gone, too, when all its fields have expired.
+Fields of hashes and members of sets expire by the same rules, and both are called fields here. `expiring` finds the
+next ones (member_expiry.py), an entry removes SWEEP_FIELDS_MAX at most, and `overdue` is true if some are left.
+A key is gone, too, when all its fields have expired.
 
 Time stands still for the keys that a transaction across groups has locked (`time_of`). They count as overdue, but
 expire only when they are unlocked.
@@ -22,7 +24,8 @@ Rules for command handlers:
 - A command that only reads uses `peek`. A command that writes uses `fetch`, which also removes an overdue key.
 - Only a collection from `fetch` may be changed in place. After the change, call `touch` or a variant.
 - `fetch` and `fetch_as` unpack a small collection for good (packed.py), and `peek` unpacks a copy. Prefer the variants.
-- A hash from `fetch` may have expired fields. Call `remove_expired` with the fields that the command names.
+- A hash or a set from `fetch` may have expired fields. Call `remove_expired` with the fields that the command names, or
+  `remove_expired_members` if it may use any member of a set.
 
 Sometimes others must hear of changes: the key index, a running snapshot (`old_contents`, see snapshot.py),
 `lost_watches`, awaited keys (serving.py), keys that clients have cached (`Keyspace.tracked`), clients that listen to
@@ -35,13 +38,11 @@ Watched keys (watches.py) do not set the flag, so that they slow down no other k
 test `key in watched`.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import contextmanager
 from random import Random
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from raftkv.commands.command import WRITE
 from raftkv.commands.keys import slots_of_keys
@@ -67,7 +68,6 @@ from raftkv.redis.engine.deadlines import (
     is_absolute,
 )
 from raftkv.redis.engine.deliveries import Deliveries
-from raftkv.redis.engine.field_expiry import HashQueue
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
 from raftkv.redis.engine.key_use import KeyUse
 from raftkv.redis.engine.lazy_free import free_some, free_values_later, not_shared
@@ -82,6 +82,7 @@ from raftkv.redis.engine.limits import (
     unlimited,
 )
 from raftkv.redis.engine.locks import KeySet, Locks
+from raftkv.redis.engine.member_expiry import ExpiryQueue
 from raftkv.redis.engine.notifier import NAMED_FIELDS_MAX, Notifier, StreamSetting
 from raftkv.redis.engine.old_contents import OldContents
 from raftkv.redis.engine.overlay import Overlay, with_frozen_view
@@ -106,23 +107,37 @@ from raftkv.redis.engine.versions import (
 )
 from raftkv.redis.engine.watches import Watches
 from raftkv.redis.observers import KeyObservers
-from raftkv.redis.types.hash.expiring import ExpiringHash, LivingHash
+from raftkv.redis.types.dict_collection import DictCollection
+from raftkv.redis.types.expiring import Expiring
+from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.hash.value import Hash
 from raftkv.redis.types.order import PAIR_BYTES, Order
 from raftkv.redis.types.registry import Registry
+from raftkv.redis.types.set.expiring import ExpiringSet
+from raftkv.redis.types.set.value import Set
 from raftkv.redis.types.string.rope import Rope
 
-C = TypeVar("C", bound=Collection)
-_Changed = TypeVar("_Changed", bound=MutableMapping[bytes, None] | None)
-
 _Locked = tuple[list[bytes], list[bytes]]
-"""The hashes that were passed over: those with a relative deadline, and those with an absolute one."""
+"""The keys that were passed over: those with a relative deadline, and those with an absolute one."""
+
+_CONTENTS: Final = (
+    "values",
+    "expires",
+    "deadlines",
+    "deadline_sum_ms",
+    "overdue",
+    "index",
+    "old_contents",
+    "expiring",
+    "protected",
+)
+"""The attributes of a `Database` that SWAPDB exchanges."""
 
 SWEEP_KEYS_MAX: Final = 1000
 """One entry removes at most this many overdue keys: about a millisecond of work."""
 
 SWEEP_FIELDS_MAX: Final = 1000
-"""The same for expired fields of hashes. A hash whose fields have all expired goes as a whole."""
+"""The same for expired fields. A key whose fields have all expired goes as a whole."""
 
 MERGE_KEYS_MAX: Final = 1000
 """One entry merges at most this many changes from overlays into their dicts: less than a millisecond of work."""
@@ -153,13 +168,16 @@ class Keyspace:
     group, elsewhere, stream_database: with several groups, the number of this one; database -> its group, if that is
         another one; and where the stream of changes is. They follow from raftkv's own state (`sharding/entries.py`).
     cluster_version: a version that is in force in all groups. It follows from the same state.
-    spread: database -> who has its slots, if it is spread. It follows from the same state.
+    sharded: database -> who has its slots, if it is sharded. It follows from the same state.
     locks, write_locks: the keys of prepared transactions, and of those among them that write. They do, too.
     stopped_clocks: prepared round or read -> its keys, and the running time when it locked them. The same holds.
     prepared_writes: prepared transaction that writes -> its `KeySet.database`. The same holds.
     catalog_copies: see `sharding/catalog_copies.py`.
     query_view: executes QUERYVIEW. It belongs to the machine, and is None unless an extension has views.
+    finished_scripts: the scripts that this member has seen finish, or has found in a snapshot, by SHA-1 and oldest
+        first (`replica/undo_limits.py`). They differ between members, so no entry's result may depend on them.
     is_committing: whether the commands of a prepared round are being executed.
+    is_stream_new: whether `notify-stream` has changed since the dry run of the running transaction.
     missed_keys: on copies, the undeclared keys that commands would have reached in their own group. Otherwise None.
     read_index, asked_ms: the last applied entry, while reads are answered; and see `redis/last_change.py`.
     with_hidden: the databases, and then the hidden one, which has the keys of a move (`sharding/moves/hidden_keys.py`).
@@ -206,12 +224,14 @@ class Keyspace:
         "entry",
         "entry_budget",
         "extension_settings",
+        "finished_scripts",
         "group",
         "has_field_deadlines",
         "host",
         "is_committing",
         "is_merging",
         "is_scripting",
+        "is_stream_new",
         "live_subscribers",
         "locks",
         "log_time_ms",
@@ -235,7 +255,7 @@ class Keyspace:
         "script_time_us",
         "script_writes",
         "scripts",
-        "spread",
+        "sharded",
         "stopped_clocks",
         "stream_database",
         "stream_setting",
@@ -261,19 +281,20 @@ class Keyspace:
         self.ready: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         self.tracked: Container[bytes] | None = None
         self.script_writes = ScriptWrites()
+        self.finished_scripts: dict[bytes, None] = {}
         self.notifier: Notifier | None = None
         self.removal_notifier: Notifier | None = None
         self.stream_setting = StreamSetting()
         self.extension_settings: dict[str, int] = {}
         self.group, self.stream_database = 1, 0
         self.elsewhere: Mapping[int, int] = {}
-        self.spread: Mapping[int, DatabaseOwner] = {}
+        self.sharded: Mapping[int, DatabaseOwner] = {}
         self.locks, self.write_locks = Locks(), Locks()
         self.stopped_clocks: dict[int, tuple[Locks, int]] = {}
         self.prepared_writes: dict[int, int] = {}
         self.catalog_copies: dict[int, Catalog] = {}
         self.query_view: Handler | None = None
-        self.is_committing = False
+        self.is_committing = self.is_stream_new = False
         self.missed_keys: list[bytes] | None = None
         self.read_index = self.asked_ms = 0
         self.on_stream_setting: Callable[[], None] = lambda: None
@@ -369,6 +390,11 @@ class Keyspace:
         entry = self.entry
         return not self.is_committing and (entry is None or (entry.can_undo and entry.version >= UNDO_SINCE))
 
+    def require_in_all_groups(self, version: int) -> None:
+        """Raise Refused while another group may be unable to take what a command of this version stores."""
+        if self.cluster_version < version:
+            raise Refused(f"ERR this needs version {version} of the machine in all shards; it was not carried out")
+
     def is_before(self, version: int) -> bool:
         """Whether the present entry must do what it did before this version of the machine. Reads have no entry, and
         always do what is new."""
@@ -376,7 +402,7 @@ class Keyspace:
 
     def database_here(self, number: int) -> Database:
         """Return a database that a command names. Raises Refused unless this group has it whole."""
-        if number in self.spread:
+        if number in self.sharded:
             raise Refused(needs_whole(number), is_limit=True)
         if number in self.elsewhere:
             raise Refused(across_groups([self.group, self.elsewhere[number]]), is_limit=True)
@@ -386,20 +412,20 @@ class Keyspace:
         """Like `database_here`, for a command that uses `db`, too."""
         if number == db.number:
             return db
-        if db.number in self.spread:
+        if db.number in self.sharded:
             raise Refused(needs_whole(db.number), is_limit=True)
         return self.database_here(number)
 
     def is_locked(self, used: KeySet) -> bool:
-        return self.locks.overlap(used, self.spread)
+        return self.locks.overlap(used, self.sharded)
 
     def reach_of(self, number: int, keys: list[bytes]) -> Reach | None:
         """Return what a command with these keys may use. None: the database is whole. Raises Refused."""
-        if number not in self.spread:
+        if number not in self.sharded:
             return None
         if self.is_before(CROSS_SLOT_SINCE) and len(slots_of_keys(keys)) > 1:
             raise Refused(CROSS_SLOT)
-        return Reach(self.spread[number], self.group, keys, self.missed_keys)
+        return Reach(self.sharded[number], self.group, keys, self.missed_keys)
 
     def configure_thresholds(self, thresholds: Thresholds) -> None:
         self.configured_thresholds, self._capped_thresholds = thresholds, capped(thresholds)
@@ -450,7 +476,7 @@ class Keyspace:
         if self.has_field_deadlines:
             budget = SWEEP_FIELDS_MAX
             for database in self.databases:
-                if database.hashes.count or database.overdue:
+                if database.expiring.count or database.overdue:
                     budget = database.sweep_fields(budget)
 
     def contain(self, argv: list[bytes], error: Exception) -> Reply:
@@ -499,7 +525,7 @@ class Keyspace:
             budget = database.merge(budget)
         self.is_merging = any(isinstance(database.values, Overlay) for database in self.with_hidden)
 
-    def frozen_copy(self, collection: C) -> C:
+    def frozen_copy[C: Collection](self, collection: C) -> C:
         """Return a copy for reading only. It stays the same while commands change `collection`.
 
         The copy costs next to nothing, even for a large collection. Drop it after reading: while it exists, changes of
@@ -516,7 +542,9 @@ class Keyspace:
                 del self._frozen[id(discarded)]
             self._frozen_max = len(self._frozen) * 5 // 4
 
-    def lazy_items(self, collection: C, take: Callable[[C], Iterable[Any]], *, is_read: bool = True) -> LazyItems:
+    def lazy_items[C: Collection](
+        self, collection: C, take: Callable[[C], Iterable[Any]], *, is_read: bool = True
+    ) -> LazyItems:
         """Return a lazy reply with one item for each member of `collection` as it is now. `take` gets a frozen copy and
         returns the items. Raises Refused if this is too much work for a read."""
         if is_read and self.is_scripting:  # the changes aside differ between members
@@ -559,7 +587,7 @@ class Keyspace:
         """Return the running time of the earliest deadline of any key or field. It is past if overdue ones are left."""
         firsts = [first for d in self.databases if d.expires and (first := d.first_deadline_ms()) is not None]
         if self.has_field_deadlines:
-            firsts += [found[0] for d in self.databases if d.hashes.count and (found := d.next_hash(([], [])))]
+            firsts += [found[0] for d in self.databases if d.expiring.count and (found := d.next_expiring(([], [])))]
         return min(firsts, default=None)
 
     @property
@@ -589,8 +617,8 @@ class Database:
         "deadline_sum_ms",
         "deadlines",
         "expires",
+        "expiring",
         "has_observers",
-        "hashes",
         "index",
         "keyspace",
         "lost_watches",
@@ -599,6 +627,7 @@ class Database:
         "on_change",
         "on_handover",
         "overdue",
+        "protected",
         "unchanged_since",
         "values",
         "watched",
@@ -640,7 +669,8 @@ class Database:
         self.values: MutableMapping[bytes, Stored] = {}
         self.expires: MutableMapping[bytes, int] = {}
         self.deadlines, self.deadline_sum_ms = Order(), 0
-        self.hashes = HashQueue()
+        self.expiring = ExpiryQueue()
+        self.protected = Set(is_compact=False)
         self.catalog = EMPTY_CATALOG
         self.on_change: Callable[[bytes], None] | None = None
         self.on_handover: Callable[[list[bytes]], None] | None = None
@@ -685,7 +715,7 @@ class Database:
         self.on_change = other.on_change = self.on_handover = other.on_handover = None
         self.changed = other.changed = None
         self.unchanged_since, other.unchanged_since = {}, {}
-        for slot in ("values", "expires", "deadlines", "deadline_sum_ms", "overdue", "index", "old_contents", "hashes"):
+        for slot in _CONTENTS:
             mine, theirs = getattr(self, slot), getattr(other, slot)
             setattr(self, slot, theirs)
             setattr(other, slot, mine)
@@ -712,8 +742,8 @@ class Database:
         if self.is_due(key):
             return None
         value = self.values.get(key)
-        if type(value) is ExpiringHash and (expired := value.count_expired(now := self.now_of(key))):
-            return LivingHash(value, now, expired, self.keyspace.spend_on_read)
+        if isinstance(value, Expiring) and (expired := value.count_expired(now := self.now_of(key))):
+            return value.living(now, expired, self.keyspace.spend_on_read)
         return value
 
     def fetch(self, key: bytes) -> Value | None:
@@ -730,21 +760,21 @@ class Database:
                 return None
         return self.values.get(key)
 
-    def peek_as(self, key: bytes, kind: type[C]) -> C | None:
+    def peek_as[C: Collection](self, key: bytes, kind: type[C]) -> C | None:
         """Like `peek_stored`, but raise Refused if the key holds another type. A packed value counts as a `kind`."""
         value: Any = self._peek_at_overdue(key) if self.overdue else self.values.get(key)
         if type(value) is kind or value is None or type(value) is kind.packed_form:
             return value  # type: ignore[no-any-return]
         return _as(value, kind)
 
-    def fetch_as(self, key: bytes, kind: type[C]) -> C | None:
+    def fetch_as[C: Collection](self, key: bytes, kind: type[C]) -> C | None:
         """Like `fetch`, but raise Refused if the key holds another type."""
         value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
         if type(value) is kind or value is None:
             return value
         return _as(self._unpack(key, value) if type(value) is kind.packed_form else value, kind)
 
-    def fetch_to_remove(self, key: bytes, kind: type[C]) -> C | None:
+    def fetch_to_remove[C: Collection](self, key: bytes, kind: type[C]) -> C | None:
         """Like `fetch_as`, but a packed value stays packed. For a write that removes members, or only reads them.
         A later `fetch_to_add` of the same key may replace the result."""
         value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
@@ -752,7 +782,7 @@ class Database:
             return value  # type: ignore[no-any-return]
         return _as(value, kind)
 
-    def fetch_to_add(self, key: bytes, kind: type[C], added: list[bytes]) -> C:
+    def fetch_to_add[C: Collection](self, key: bytes, kind: type[C], added: list[bytes]) -> C:
         """Like `fetch_to_remove`, but the result has room for the elements that may be `added`. For a sorted set, these
         are only the names. A missing key gives an empty collection, which is not stored yet."""
         value: Any = self.fetch_stored(key) if self.has_observers else self.values.get(key)
@@ -863,6 +893,8 @@ class Database:
         """Like `put`, but the key does not count as changed for clients that watch it."""
         if self.has_observers:
             self._preserve(key)
+            if self.overdue and key in self.protected.members and self.is_due(key):
+                self.protected.discard(key)
             is_new = key not in self.values
             if is_new and self.index is not None:
                 self.index.add(key)
@@ -877,7 +909,8 @@ class Database:
             self.persist(key)
 
     def put_expiring(self, key: bytes, value: bytes, deadline_ms: int) -> None:
-        """Like `put` and `expire_at`. Hot."""
+        """Store a string with a deadline, like `put` and `expire_at`. SET with a TTL is frequent, so the ordinary case
+        avoids both calls."""
         is_over = deadline_ms <= self.keyspace.log_time_ms and self.keyspace.has_reached(deadline_ms)
         if self.has_observers or key in self.watched or is_over:
             self.put(key, value)
@@ -906,17 +939,26 @@ class Database:
             return False
         if key in self.expires:
             self.persist(key)
+        if key in self.protected.members:
+            self.protected.discard(key)
         return True
+
+    def set_protected(self, key: bytes, is_protected: bool) -> None:
+        """Protect an existing key from eviction, or end that. The caller notes the change."""
+        if is_protected:
+            self.protected.put(key, None)
+        else:
+            self.protected.discard(key)
 
     def _remove_overdue(self, key: bytes) -> None:
         if self._has_expired(key):
             self._remove_expired_key(key)
         else:
-            value = cast(ExpiringHash, self.values[key])
+            value = cast(Expiring, self.values[key])
             is_named = self.keyspace.notifier is not None and len(value) <= NAMED_FIELDS_MAX
             fields = sorted(value.deadlines, key=lambda each: (value.deadlines[each], each)) if is_named else []
             self.remove(key)
-            self._tell_expired(key, fields, len(value))
+            self._tell_expired(key, value, fields, len(value))
             self.tell_removed("g", b"del", key)
 
     def _remove_expired_key(self, key: bytes) -> None:
@@ -929,7 +971,7 @@ class Database:
         if self._has_expired(key):
             return True
         value = self.values.get(key)
-        return type(value) is ExpiringHash and value.all_expired(self.now_of(key))
+        return isinstance(value, Expiring) and value.all_expired(self.now_of(key))
 
     def _has_expired(self, key: bytes) -> bool:
         deadline_ms = self.expires.get(key)
@@ -945,7 +987,7 @@ class Database:
     def time_of(self, key: bytes) -> int:
         """Return the running time of `now_of`."""
         for locks, time_ms in self.keyspace.stopped_clocks.values():
-            is_locked = locks.overlap(KeySet(self.number, [key]), self.keyspace.spread)
+            is_locked = locks.overlap(KeySet(self.number, [key]), self.keyspace.sharded)
             if is_locked and not self.keyspace.is_before(ROUNDS_SINCE):
                 return time_ms
         return self.keyspace.log_time_ms
@@ -991,7 +1033,8 @@ class Database:
 
     @contextmanager
     def handover(self, keys: list[bytes]) -> Iterator[None]:
-        """Only these keys arrive or leave in the block. Reporting each by itself would take longer than moving it."""
+        """Report these keys together, as the only ones that arrive or leave in the block. Reporting each by itself
+        would take longer than moving it."""
         on_change, on_handover = self.on_change, self.on_handover
         if on_handover is not None:
             on_handover(keys)
@@ -1001,7 +1044,7 @@ class Database:
         finally:
             self.observe(on_change, on_handover)
 
-    def note_changes(self, changed: _Changed) -> _Changed:
+    def note_changes[Changed: MutableMapping[bytes, None] | None](self, changed: Changed) -> Changed:
         """From now on, put each key that may change into `changed`, and return that. If the whole contents are
         replaced, `Database.changed` becomes None instead."""
         self.changed = changed
@@ -1018,22 +1061,24 @@ class Database:
             return None
         self._preserve(key, is_change=False)
         del self.values[key]
+        self.protected.discard(key)
         if self.index is not None:
             self.index.discard(key)
         return value, self._pop_deadline(key)
 
     def put_in(self, key: bytes, value: Stored, deadline_ms: int | None) -> None:
-        """The opposite of `take_out`. If the deadline has passed, the next sweep removes the key."""
+        """The opposite of `take_out`, but the key is not protected again. If the deadline has passed, the next sweep
+        removes the key."""
         self.put_unnoticed(key, value)
         self._pop_deadline(key)
         if deadline_ms is not None:
             self._set_deadline(key, deadline_ms)
-        if type(value) is ExpiringHash:
+        if isinstance(value, Expiring):
             self.note_deadlines(key)
         self._make_room(0)
 
     def take_all_out(self, keys: Iterable[bytes]) -> tuple[dict[bytes, Stored], dict[bytes, int]]:
-        """Like `take_out` for each key, but faster. Return the values and the deadlines."""
+        """Like `take_out` for each key, but faster. Return the values and the deadlines. No key may be protected."""
         values: dict[bytes, Stored] = {}
         deadlines_ms: dict[bytes, int] = {}
         pop_value, has_deadlines = self.values.pop, bool(self.expires)
@@ -1117,10 +1162,12 @@ class Database:
     # Snapshots
 
     def load(
-        self, values: MutableMapping[bytes, Stored], expires: MutableMapping[bytes, int], hashes: Iterable[bytes] = ()
+        self, values: MutableMapping[bytes, Stored], expires: MutableMapping[bytes, int], expiring: Iterable[bytes] = ()
     ) -> None:
-        """Replace the contents by those of a snapshot. `hashes`: the keys whose fields have deadlines. Overdue keys and
-        fields stay, because they are part of the state until an entry removes them."""
+        """Replace the contents by those of a snapshot.
+
+        `expiring`: the keys whose fields have deadlines. Overdue keys and fields stay, because they are part of the
+        state until an entry removes them."""
         self.clear()
         self.values, self.expires = values, expires
         if type(values) is HashTable and type(expires) is not HashTable:
@@ -1128,7 +1175,7 @@ class Database:
         self.deadline_sum_ms = sum(expires.values())
         self.deadlines = Order(expires)
         self.sweep(0)
-        for key in hashes:
+        for key in expiring:
             self.note_deadlines(key)
 
     def begin_snapshot(self) -> tuple[MutableMapping[bytes, Stored], Iterable[bytes], OldContents]:
@@ -1276,27 +1323,27 @@ class Database:
 
     # Deadlines of fields
 
-    def with_deadlines(self, key: bytes, value: Hash) -> ExpiringHash:
-        """Return the hash from `fetch` in the form that can have deadlines. It takes the place of `value`."""
-        if type(value) is ExpiringHash:
+    def with_deadlines(self, key: bytes, value: DictCollection[Any]) -> Expiring:
+        """Return the hash or set from `fetch` in the form that can have deadlines. It takes the place of `value`."""
+        if isinstance(value, Expiring):
             return value
-        if type(value) is Hash.packed_form:
-            value = cast(Hash, unpacked(value))
-        made = self.values[key] = ExpiringHash.in_place_of(value)
+        if type(value) in (Hash.packed_form, Set.packed_form):
+            value = cast("DictCollection[Any]", unpacked(value))
+        made = self.values[key] = (ExpiringHash if isinstance(value, Hash) else ExpiringSet).in_place_of(value)
         if isinstance(made.members, Overlay):
             self.keyspace.merge_later(made)
         return made
 
     def note_deadlines(self, key: bytes) -> None:
-        """Call this after fields of the hash at `key` have got deadlines, or a value was stored that may have some."""
+        """Call this after fields at `key` have got deadlines, or a value was stored that may have some."""
         value = self.values[key]
-        if type(value) is ExpiringHash and value.deadlines:
+        if isinstance(value, Expiring) and value.deadlines:
             self.keyspace.has_field_deadlines = True
-            entry = self.hashes.enter(key, value)
+            entry = self.expiring.enter(key, value)
             if entry[1] <= self.keyspace.log_time_ms and any(map(self.keyspace.has_reached, entry[1:])):
                 self.overdue = self.has_observers = True
 
-    def remove_expired(self, key: bytes, value: Hash, fields: Iterable[bytes]) -> None:
+    def remove_expired(self, key: bytes, value: DictCollection[Any], fields: Iterable[bytes]) -> None:
         """Remove those of these fields that have expired. `value` is from `fetch`, so a field is left."""
         if self.overdue:
             now = self.now_of(key)
@@ -1304,13 +1351,25 @@ class Database:
             expired = list(filter(value.discard, due))
             if expired:
                 self.touch(key)
-                self._tell_expired(key, expired, len(expired))
+                self._tell_expired(key, cast(Expiring, value), expired, len(expired))
+
+    def remove_expired_members(self, argv: list[bytes]) -> None:
+        """Remove all expired members of the sets that a write names. Call this before it looks at them, if `overdue`.
+
+        Iterating over a `Living` set spends the budget of reads, which differs between members, so no write may.
+        """
+        for key in self.keyspace.registry.keys.named_keys(argv):
+            value = self.fetch_as(key, ExpiringSet) if type(self.values.get(key)) is ExpiringSet else None
+            if value is not None and (expired := value.remove_expired(self.now_of(key), len(value))):
+                self.keyspace.budget.add(len(expired))
+                self.touch(key)
+                self._tell_expired(key, value, expired if len(expired) <= NAMED_FIELDS_MAX else [], len(expired))
 
     def sweep_fields(self, budget: int) -> int:
-        """Like `sweep`, for expired fields. The hash with the earliest deadline comes first."""
+        """Like `sweep`, for expired fields. The key with the earliest deadline comes first."""
         now_ms = self.keyspace.log_time_ms
         locked: _Locked = [], []
-        while (first := self.next_hash(locked)) is not None and first[0] <= now_ms:
+        while (first := self.next_expiring(locked)) is not None and first[0] <= now_ms:
             if budget <= 0:
                 self.overdue = self.has_observers = True
                 return 0
@@ -1323,34 +1382,34 @@ class Database:
                 expired = value.remove_expired(self.now_of(key), budget)
                 budget -= len(expired)
                 self.touch(key)
-                self._tell_expired(key, expired, len(expired))
+                self._tell_expired(key, value, expired, len(expired))
         if self.overdue:
             self.sweep(0)  # it stays true if keys are overdue
         if any(locked):
             self.overdue = self.has_observers = True
         return budget
 
-    def next_hash(self, locked: _Locked) -> tuple[int, bytes, ExpiringHash] | None:
-        """Return the running time of the earliest deadline of any field, the key, and its hash. Pass over hashes whose
+    def next_expiring(self, locked: _Locked) -> tuple[int, bytes, Expiring] | None:
+        """Return the running time of the earliest deadline of any field, the key, and its value. Pass over keys whose
         expiry waits for a lock, and add them to `locked`."""
-        timed = self._next_hash(locked[0], absolute=False)
-        if not self.hashes.had_absolute or (dated := self._next_hash(locked[1], absolute=True)) is None:
+        timed = self._next_expiring(locked[0], absolute=False)
+        if not self.expiring.had_absolute or (dated := self._next_expiring(locked[1], absolute=True)) is None:
             return timed
         time_ms = self.keyspace.now.running_ms(dated[0])
         return timed if timed is not None and timed[0] <= time_ms else (time_ms, dated[1], dated[2])
 
-    def _next_hash(self, locked: list[bytes], *, absolute: bool) -> tuple[int, bytes, ExpiringHash] | None:
-        hashes, values = self.hashes, self.values
-        while len(locked) <= SWEEP_FIELDS_MAX and (first := hashes.first(values, len(locked), absolute=absolute)):
+    def _next_expiring(self, locked: list[bytes], *, absolute: bool) -> tuple[int, bytes, Expiring] | None:
+        expiring, values = self.expiring, self.values
+        while len(locked) <= SWEEP_FIELDS_MAX and (first := expiring.first(values, len(locked), absolute=absolute)):
             deadline_ms, key, _ = first
             if not self.keyspace.has_reached(deadline_ms) or self.now_of(key).has_reached(deadline_ms):
                 return first
             locked.append(key)
         return None
 
-    def _tell_expired(self, key: bytes, named: list[bytes], count: int) -> None:
+    def _tell_expired(self, key: bytes, value: Expiring, named: list[bytes], count: int) -> None:
         self.keyspace.meter.expired_fields += count
-        self.tell_removed("h", b"hexpired", key, named)
+        self.tell_removed(value.letter, f"{value.letter}expired".encode(), key, named)
 
 
 class HiddenDatabase(Database):
@@ -1369,7 +1428,7 @@ class HiddenDatabase(Database):
             free_values_later(self.values, lambda value: 0 if isinstance(value, Packed) else len(value))
 
 
-def _as(value: Stored, kind: type[C]) -> C:
+def _as[C: Collection](value: Stored, kind: type[C]) -> C:
     if type(value) is kind or isinstance(value, kind):
         return value
     raise Refused(WRONG_TYPE)

@@ -10,8 +10,6 @@ Each absolute deadline is below any running time. So code that is hot first test
 only then asks `Now.has_reached`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -10,8 +10,6 @@ its own (`job_ticket`), which tells it from the jobs of the purged queue. The ol
 those of the jobs outlast that of their queue.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from functools import lru_cache
 from hashlib import blake2b
@@ -39,7 +37,7 @@ def job_ticket(queue: int, job: bytes) -> int:
 
 
 class Delivery(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="delivery"):
-    """It is also a snapshot record. deadline_ms: that of the key before the pop."""
+    """The record of a pop, which is also its snapshot record. deadline_ms: that of the key before the pop."""
 
     ticket: int
     database: int
@@ -71,7 +69,7 @@ class Deliveries:
         return self._by_ticket.get(ticket)
 
     def renew(self, ticket: int, database: int, key: bytes, deadline_ms: int | None) -> None:
-        """Like `add`, for a ticket that may have a record already. Hot."""
+        """Like `add`, for a ticket that may have a record already."""
         old = self._by_ticket.get(ticket)
         if old is not None and old.deadline_ms == deadline_ms and not old.is_purged:
             self._by_ticket.move_to_end(ticket)
@@ -97,3 +95,12 @@ class Deliveries:
         for key in list(self._unpurged[database]):
             if among is None or key in among:
                 self.purge(database, key)
+
+    def forget_purges(self, database: int) -> None:
+        """Delete the purged records of a database into which slots have moved.
+
+        If this shard has owned the slots before, an old record would refuse a job that was popped in another shard. A
+        purged record has no key, so those of other slots are deleted too."""
+        for delivery in self.records():
+            if delivery.is_purged and delivery.database == database:
+                self.pop(delivery.ticket)

@@ -1,7 +1,5 @@
 """The settings that extensions declare. CONFIG SET changes them on all members, as it does thresholds."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import NamedTuple
 

@@ -20,8 +20,6 @@ Two simpler ways are worse: a sorted copy of all keys costs a second for each mi
 positions in the order of insertion shift with each deleted key.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
 from random import Random

@@ -16,8 +16,6 @@ CRC-32 is the same on all members. So they can tell each other which keys were r
 The table is not a part of the state. After a restart, it only knows what has happened since.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from array import array
 from collections.abc import Iterable

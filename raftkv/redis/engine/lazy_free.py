@@ -13,14 +13,10 @@ There is one list for the whole process, because a finalizer does not know its m
 state.
 """
 
-from __future__ import annotations
-
 import atexit
 from collections.abc import Callable, Iterable, Iterator, MutableMapping
 from sys import getrefcount
-from typing import Any, Final, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final, Protocol
 
 LARGE_MEMBERS: Final = 4096
 """A smaller container is freed at once, which takes at most a quarter of a millisecond."""
@@ -79,7 +75,9 @@ freed = 0
 
 
 class _Pace:
-    """live_bytes: measures the memory of all objects. `runtime/memory.py` sets it if compiled code can do that.
+    """Limits how far memory may grow while containers wait to be freed.
+
+    live_bytes: measures the memory of all objects. `runtime/memory.py` sets it if compiled code can do that.
     bytes_max, containers: the bound for that measure, and how many containers have come, since nothing was waiting.
     """
 
@@ -137,12 +135,12 @@ def free_parts_later(parts: list[list[Any]]) -> None:
             waiting.extend(ending)
 
 
-def not_shared(parts: Iterable[T]) -> list[T]:
+def not_shared[T](parts: Iterable[T]) -> list[T]:
     """Return the items of a container that nothing else refers to."""
     return [part for part, references in _references(parts) if references == _ALONE]
 
 
-def _references(parts: Iterable[T]) -> list[tuple[T, int]]:
+def _references[T](parts: Iterable[T]) -> list[tuple[T, int]]:
     return [(part, getrefcount(part)) for part in parts]
 
 

@@ -19,8 +19,6 @@ last commands (`ENTRY_COST_MAX`).
 costs.py has the cost of each command.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any, Final, NamedTuple
 

@@ -1,6 +1,4 @@
-"""Keys that a transaction across groups has locked (`sharding/transactions/`). Only spread databases have any."""
-
-from __future__ import annotations
+"""Keys that a transaction across groups has locked (`sharding/transactions/`). Only sharded databases have any."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -74,7 +72,7 @@ class Locks:
             own.slots_of_keys.update(map(own.owner.slot_of, locked.keys))
 
     def remove(self, locked: KeySet) -> None:
-        """Only for a set that overlaps no other."""
+        """Unlock a set of keys, which must overlap no other locked set."""
         if locked == EVERYTHING:
             self.has_everything = False
         elif (own := self._databases.get(locked.database)) is not None:
@@ -89,8 +87,8 @@ class Locks:
         own = self._databases.get(database)
         return KeySet(database) if own is None else KeySet(database, [*own.keys], [*own.slots])
 
-    def overlap(self, used: KeySet, spread: Mapping[int, DatabaseOwner]) -> bool:
-        """`spread`: see `Keyspace`."""
+    def overlap(self, used: KeySet, sharded: Mapping[int, DatabaseOwner]) -> bool:
+        """Whether any of the `used` keys or slots is locked. `sharded`: see `Keyspace`."""
         if self.has_everything or used.database == EVERYTHING.database:
             return bool(self)
         own = self._databases.get(used.database)
@@ -98,7 +96,7 @@ class Locks:
             return False
         if not own.keys.isdisjoint(used.keys):
             return True
-        owner = spread.get(used.database, _WITHOUT_PREFIXES)
+        owner = sharded.get(used.database, _WITHOUT_PREFIXES)
         if own.slots and not own.slots.isdisjoint(map(owner.slot_of, used.keys)):
             return True
         if not used.slots:

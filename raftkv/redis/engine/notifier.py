@@ -1,7 +1,5 @@
 """Publishes what happens to keys, for keyspace notifications. `raftkv/redis/notifications.py` has the whole story."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 

@@ -1,6 +1,8 @@
-"""What a running snapshot still needs of the keys that have changed since it began (`redis/snapshot.py`)."""
+"""What a running snapshot still needs of the keys that have changed since it began (`redis/snapshot.py`).
 
-from __future__ import annotations
+A snapshot is written in slices while clients go on writing, but must show the state of its beginning. So the first
+change of an existing key saves its old value and deadline here.
+"""
 
 from collections.abc import MutableMapping
 from typing import Final
@@ -13,7 +15,9 @@ _SLOT_BYTES: Final = 40
 
 
 class OldContents:
-    """values: key -> its old value. None means that the snapshot has already written the key.
+    """The old values of one database's keys that have changed during a snapshot.
+
+    values: key -> its old value. None means that the snapshot has already written the key.
     deadlines: key -> its old deadline, if it had one.
     held_bytes: about how much memory is kept for the snapshot alone.
 

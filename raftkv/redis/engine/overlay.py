@@ -23,25 +23,21 @@ Reading in the order of the key index costs more of both, and finds the values s
 dict at the first change stops the member for 60 milliseconds if it has a million members.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import ItemsView, Iterator, Mapping, MutableMapping
 from sys import getsizeof
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from raftkv.redis.engine.tables import HashTable
 
-V = TypeVar("V")
-
-_GONE: Final[Any] = object()
-_UNCHANGED: Final[Any] = object()
+_GONE: Final[Any] = sentinel("_GONE")
+_UNCHANGED: Final[Any] = sentinel("_UNCHANGED")
 
 _MERGED_MEANWHILE: Final = 2
 """Each new key merges this many changes. With only one, the merge might never end while clients write quickly."""
 
 
-class LayeredView(Mapping[bytes, V]):
+class LayeredView[V](Mapping[bytes, V]):
     """A mapping of `base` together with changes that are not in `base`.
 
     changes: key of `base` -> its new value, or _GONE.
@@ -101,7 +97,7 @@ class LayeredView(Mapping[bytes, V]):
         yield from self._added.items()
 
 
-class _Items(ItemsView[bytes, V]):
+class _Items[V](ItemsView[bytes, V]):
     """Iterates without a look-up for each key."""
 
     _mapping: LayeredView[V]
@@ -110,7 +106,7 @@ class _Items(ItemsView[bytes, V]):
         return self._mapping.pairs()
 
 
-class Overlay(LayeredView[V], MutableMapping[bytes, V]):
+class Overlay[V](LayeredView[V], MutableMapping[bytes, V]):
     """A mapping that accepts changes. Nobody else may change `base`. While `readers` is above 0, the Overlay does not
     change `base` either."""
 
@@ -177,7 +173,7 @@ class Overlay(LayeredView[V], MutableMapping[bytes, V]):
         return budget
 
 
-class Layer(Overlay[V]):
+class Layer[V](Overlay[V]):
     """An overlay that is never merged. It is a writable copy of `base` for as long as nobody changes that."""
 
     __slots__ = ()
@@ -187,14 +183,14 @@ class Layer(Overlay[V]):
         self.readers = 1
 
 
-def with_frozen_view(mapping: MutableMapping[bytes, V]) -> tuple[MutableMapping[bytes, V], Any]:
+def with_frozen_view[V](mapping: MutableMapping[bytes, V]) -> tuple[MutableMapping[bytes, V], Any]:
     """Return what takes the place of `mapping` from now on, and its present content for reading."""
     if not isinstance(mapping, HashTable | Overlay):
         mapping = Overlay(cast(dict[bytes, V], mapping))
     return mapping, mapping.frozen_view()
 
 
-class FrozenView(LayeredView[V]):
+class FrozenView[V](LayeredView[V]):
     """The content of an Overlay at one moment. `base` stays unchanged while this object exists."""
 
     __slots__ = ("_overlay",)

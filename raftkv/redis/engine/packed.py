@@ -11,8 +11,6 @@ The form is no part of the state: a restart packs every value that fits, and wit
 packed collection has the pieces that a snapshot would have, so one that is unpacked is like one that is restored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from types import MemberDescriptorType

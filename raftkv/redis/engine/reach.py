@@ -1,10 +1,8 @@
-"""Which keys a script, or a pattern of SORT, may use in a spread database.
+"""Which keys a script, or a pattern of SORT, may use in a sharded database.
 
 It may use the keys that its command declares. If these are all in one slot, it may also use the rest of that slot.
 The whole prefixes of a group count as one slot, and a command without keys belongs to the empty prefix.
 """
-
-from __future__ import annotations
 
 import re
 from collections.abc import Sequence
@@ -51,7 +49,9 @@ def _deciding_start(owner: DatabaseOwner, key: bytes) -> bytes | None:
 
 
 class Reach:
-    """`group`: the one that executes the command. `missed`: collects keys of its slot that this group lacks.
+    """The keys that one command may use.
+
+    `group`: the one that executes the command. `missed`: collects keys of its slot that this group lacks.
 
     Most scripts use only `declared` keys, so the rest is worked out for the first other key. `start` is then, if
     possible, how all declared keys begin, and all keys that begin like this are within reach.

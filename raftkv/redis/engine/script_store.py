@@ -8,8 +8,6 @@ Scripts from SCRIPT LOAD stay until SCRIPT FLUSH. Some applications write their 
 each call brings a new script. Of those, only the EVALED_MAX scripts stay that were used last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from hashlib import sha256
 from itertools import islice
@@ -49,7 +47,9 @@ class StoredScript(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ScriptStore:
-    """evaled: SHA-1 in lower case -> text, for scripts from EVAL. The one that was used last is the last one.
+    """The script cache and the function libraries.
+
+    evaled: SHA-1 in lower case -> text, for scripts from EVAL. The one that was used last is the last one.
     loaded: the same, for scripts from SCRIPT LOAD.
     libraries: name -> text of each function library.
     functions: name of a function in lower case -> name of its library.
@@ -166,7 +166,8 @@ class ScriptStore:
 
     @property
     def stored_steps_max(self) -> int:
-        """`steps_max` in a snapshot. There, FIRST_STEPS_MAX stands for the default, and is negative if it was set."""
+        """Return `steps_max` as a snapshot stores it. There, FIRST_STEPS_MAX stands for the default, and is negative if
+        it was set."""
         return -FIRST_STEPS_MAX if self.steps_max == FIRST_STEPS_MAX else self.steps_max or FIRST_STEPS_MAX
 
     def restore_steps_max(self, stored: int) -> None:

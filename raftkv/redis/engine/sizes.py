@@ -1,7 +1,5 @@
 """Estimate how much memory Python objects take, for MEMORY USAGE. Sizes are rounded up as Python's allocator does."""
 
-from __future__ import annotations
-
 from collections.abc import Sized
 from sys import getsizeof
 from typing import Final

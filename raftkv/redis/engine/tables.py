@@ -12,18 +12,15 @@ The table is compiled (`compiled/table.pyx`). Without that module, dicts stay di
 into a table, so no value may refer to its table. A table that ends is freed little by little (`lazy_free.py`).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping, MutableMapping, Sized
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from types import GenericAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from raftkv import compiled
 from raftkv.redis.engine import lazy_free
 from raftkv.redis.engine.sizes import block_bytes, rounded_up, slot_bytes
-
-V = TypeVar("V")
 
 _module: Final = compiled.module("table")
 
@@ -38,8 +35,9 @@ _ENTRY_BYTES: Final = 30
 
 if TYPE_CHECKING:
 
-    class HashTable(dict[bytes, V]):
-        """It has those methods of a dict that raftkv uses. `keys`, `values` and `items` return iterators."""
+    class HashTable[V](dict[bytes, V]):
+        """A table for many keys, with those methods of a dict that raftkv uses. `keys`, `values` and `items` return
+        iterators."""
 
         is_crowded: bool
         """Whether clients have chosen so many keys with similar hashes that the table cannot serve as an index."""
@@ -65,10 +63,10 @@ elif _module:
     HashTable = _module.HashTable
     _module.free_later_in(lazy_free.waiting)
 else:
-    HashTable = type("HashTable", (), {})
+    HashTable = type("HashTable", (), {"__class_getitem__": classmethod(GenericAlias)})
 
 
-def grown(mapping: MutableMapping[bytes, V], *, copies_strings: bool = False) -> MutableMapping[bytes, V]:
+def grown[V](mapping: MutableMapping[bytes, V], *, copies_strings: bool = False) -> MutableMapping[bytes, V]:
     """Return a table with the content of `mapping` if that is large, and otherwise `mapping` itself."""
     if len(mapping) > DICT_KEYS_MAX and type(mapping) is not HashTable:
         return HashTable(mapping.items(), copies_strings=copies_strings)
@@ -80,7 +78,7 @@ def new_table() -> MutableMapping[bytes, Any]:
     return HashTable() if _module else {}
 
 
-def copy_of(mapping: Mapping[bytes, V]) -> MutableMapping[bytes, V]:
+def copy_of[V](mapping: Mapping[bytes, V]) -> MutableMapping[bytes, V]:
     if len(mapping) > DICT_KEYS_MAX:
         return HashTable(mapping.items())
     return dict(mapping if type(mapping) is dict else mapping.items())

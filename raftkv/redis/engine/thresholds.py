@@ -8,8 +8,6 @@ A command on a compact collection or a stream node takes time in proportion to i
 that. So any threshold can be configured, but it takes effect only up to a cap (`capped`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -23,7 +21,10 @@ STREAM_NODE_BYTES_MAX: Final = 16 * 1024
 
 
 class Thresholds(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """`entries` is a number of members (for hashes: fields). `value` is a length in bytes."""
+    """The limits of the compact encodings.
+
+    `entries` is a number of members (for hashes: fields). `value` is a length in bytes.
+    """
 
     hash_max_listpack_entries: int = 512
     hash_max_listpack_value: int = 64

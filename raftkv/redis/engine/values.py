@@ -8,8 +8,6 @@ A handler gets a collection from `Database.peek_as` or `fetch_as`. It may change
 After the change it calls `Database.touch`, or `Database.touch_or_remove` if members may have gone.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, final

@@ -20,8 +20,6 @@ A transaction that writes also ends its watches (`leave`). So the table is soon 
 (`frontend/parts/ended_watches.py`). Those of a member that has crashed end by time.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

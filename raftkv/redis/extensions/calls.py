@@ -1,7 +1,5 @@
 """The Redis commands that an extension may call. They use the handlers of scripts, which are deterministic."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final

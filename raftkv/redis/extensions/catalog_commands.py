@@ -1,7 +1,5 @@
 """Executes the internal commands that read and change a catalog. They run no code of an extension."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

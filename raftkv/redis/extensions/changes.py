@@ -1,7 +1,5 @@
 """What a write of a user's extension reports for its change digest (`Context.record_change`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from operator import itemgetter
@@ -57,7 +55,8 @@ def record_changes(entry: Context, command: str, changes: list[Change], version:
 
 
 def _with_sorted_names(change: Change) -> Change:
-    """Before `UNORDERED_CHANGES_SINCE`, only a few commands are sorted, and each call by itself."""
+    """Sort the names in a change. Before `UNORDERED_CHANGES_SINCE`, only a few commands are sorted, and each call by
+    itself."""
     if change[0] not in _SORTED_IN_EVERY_VERSION:
         return change
     first = _ITEM_SHAPES[change[0]][0]

@@ -1,7 +1,5 @@
 """Imports the extensions that are on by default."""
 
-from __future__ import annotations
-
 import pkgutil
 from functools import cache
 

@@ -1,13 +1,11 @@
 """`raftkv.Extension`: collects the commands and types of one version of an extension."""
 
-from __future__ import annotations
-
 import builtins
 import re
 import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeVar, overload
+from typing import Any, Final, Literal, overload
 
 import msgspec
 
@@ -22,10 +20,6 @@ from raftkv.redis.extensions.procedures import DeclaredProcedure
 from raftkv.redis.extensions.value_types import ValueType, value_type
 from raftkv.redis.extensions.views.interface import OpenView, ViewFactory
 from raftkv.redis.types.module.value import is_redis_name
-
-Function = TypeVar("Function", bound=Callable[..., Any])
-Opener = TypeVar("Opener", bound=OpenView)
-Class = TypeVar("Class", bound=type)
 
 _is_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}").fullmatch
 _is_dotted_name: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}\.[a-z0-9_.-]{1,64}").fullmatch
@@ -54,7 +48,7 @@ class Definition:
 
     @property
     def all_specs(self) -> tuple[Spec, ...]:
-        """Also those of the procedures, which the machine does not execute."""
+        """The specs of the commands, and those of the procedures, which the machine does not execute."""
         return (*self.specs, *(each.spec(self.name, self.version[0]) for each in self.procedures.values()))
 
 
@@ -108,10 +102,10 @@ class Extension:
         return f"Extension({self.name!r}, version={self.version})"
 
     @overload
-    def write(self, function: Function, /) -> Function: ...
+    def write[Function: Callable[..., Any]](self, function: Function, /) -> Function: ...
 
     @overload
-    def write(
+    def write[Function: Callable[..., Any]](
         self,
         /,
         *,
@@ -144,10 +138,10 @@ class Extension:
         return _decorate(function, lambda each: self._add_command(each, name, _WRITE_FLAGS[memory], keys, acl))
 
     @overload
-    def read(self, function: Function, /) -> Function: ...
+    def read[Function: Callable[..., Any]](self, function: Function, /) -> Function: ...
 
     @overload
-    def read(
+    def read[Function: Callable[..., Any]](
         self, /, *, name: str | None = None, keys: slice | None = None, split: bool = False, acl: Sequence[str] = ()
     ) -> Callable[[Function], Function]: ...
 
@@ -169,10 +163,12 @@ class Extension:
         return _decorate(function, lambda each: self._add_command(each, name, "readonly", keys, acl, split=split))
 
     @overload
-    def type(self, cls: Class, /) -> Class: ...
+    def type[Class: builtins.type](self, cls: Class, /) -> Class: ...
 
     @overload
-    def type(self, /, *, name: str | None = None, redis_name: str | None = None) -> Callable[[Class], Class]: ...
+    def type[Class: builtins.type](
+        self, /, *, name: str | None = None, redis_name: str | None = None
+    ) -> Callable[[Class], Class]: ...
 
     def type(self, cls: Any = None, /, *, name: str | None = None, redis_name: str | None = None) -> Any:
         """Declare a value type for `DatabaseHandle.get` and `DatabaseHandle.put`.
@@ -189,7 +185,7 @@ class Extension:
         """
         return _decorate(cls, lambda each: self._add_type(each, name, redis_name))
 
-    def migrate(self, *, version: int) -> Callable[[Function], Function]:
+    def migrate[Function: Callable[..., Any]](self, *, version: int) -> Callable[[Function], Function]:
         """Declare a function ``(old: OldClass) -> NewClass`` that converts the values written before `version`. It runs
         whenever a command gets such a value, until one stores the result, and must be deterministic."""
         if type(version) is not int or not 2 <= version <= self.version:
@@ -213,10 +209,10 @@ class Extension:
         self._settings[name] = SettingRange(default, maximum)
 
     @overload
-    def procedure(self, function: Function, /) -> Function: ...
+    def procedure[Function: Callable[..., Any]](self, function: Function, /) -> Function: ...
 
     @overload
-    def procedure(
+    def procedure[Function: Callable[..., Any]](
         self,
         /,
         *,
@@ -272,10 +268,10 @@ class Extension:
         return _decorate(function, add)
 
     @overload
-    def view(self, function: Opener, /) -> Opener: ...
+    def view[Opener: OpenView](self, function: Opener, /) -> Opener: ...
 
     @overload
-    def view(self, /, *, imports: Sequence[str] = ()) -> Callable[[Opener], Opener]: ...
+    def view[Opener: OpenView](self, /, *, imports: Sequence[str] = ()) -> Callable[[Opener], Opener]: ...
 
     def view(self, function: Any = None, /, *, imports: Sequence[str] = ()) -> Any:
         """Declare the function or class that makes the `View` of a catalog entry. It takes a `KeyReader`, and the

@@ -1,7 +1,5 @@
 """What a procedure needs of the member that runs it, and what it yields to this host."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
@@ -13,7 +11,7 @@ from raftkv.redis.extensions.views.interface import Steps
 OWNER_TAGS: Final = 1024
 """A local ID equals its member's ID modulo this. A whole member ID would leave too few random bits."""
 
-PAUSE: Final = object()
+PAUSE: Final = sentinel("PAUSE")
 """Resume after a few milliseconds."""
 
 
@@ -29,7 +27,10 @@ class Submit(NamedTuple):
 
 
 class ProcedureHost(Protocol):
-    """commands: those of the machine. reply_bytes: set when the procedure ends."""
+    """What one call of a procedure needs of its member and its client.
+
+    commands: those of the machine. reply_bytes: set when the procedure ends.
+    """
 
     member_id: int
     in_transaction: bool

@@ -1,7 +1,5 @@
 """What the procedures of one member share, and when it is freed. It is no part of the replicated state."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Mapping
 from math import inf
@@ -16,7 +14,10 @@ LocalKey = tuple[str, Hashable]
 
 
 class Lifetime(NamedTuple):
-    """entry: the item also ends with this entry of the database's catalog."""
+    """When an item of `ProcedureMemory.local` ends, and how much memory it reserves.
+
+    entry: the item also ends with this entry of the database's catalog.
+    """
 
     ends_ms: int
     database: int
@@ -25,7 +26,10 @@ class Lifetime(NamedTuple):
 
 
 class ProcedureMemory:
-    """local: by extension. catalogs: by database, as they were last read."""
+    """The data that procedures keep on this member.
+
+    local: by extension. catalogs: by database, as they were last read.
+    """
 
     def __init__(self, random: Random, budget: QueryMemory) -> None:
         self.budget = budget
@@ -73,7 +77,8 @@ class ProcedureMemory:
         return bound
 
     def delete_orphans(self, items: Mapping[LocalKey, Lifetime], catalog: Catalog) -> None:
-        """`catalog` was read after `items`. An item that was renewed meanwhile may belong to a newer one."""
+        """Delete the items whose catalog entry is gone. `catalog` was read after `items`. An item that was renewed
+        meanwhile may belong to a newer catalog."""
         for key, lifetime in items.items():
             if self._lifetimes.get(key) is lifetime and lifetime.entry not in catalog.of(key[0]):
                 self._delete(key)

@@ -3,10 +3,7 @@
 The handler of such a spec takes a `ProcedureHost` and the command, and returns a generator.
 """
 
-from __future__ import annotations
-
 import inspect
-import typing
 from collections.abc import Callable, Generator
 from typing import Any, Final
 
@@ -14,6 +11,7 @@ from raftkv.commands.command import LOCAL
 from raftkv.commands.documentation import arguments_in
 from raftkv.commands.replies import OK, Encoded, Reply, SetReply, wrong_arity
 from raftkv.commands.specs import Spec, Specs
+from raftkv.machine.declared.annotations import annotation_if_defined, bare_signature
 from raftkv.machine.declared.returned_values import DEPTH_MAX, reply_of
 from raftkv.machine.declared.signatures import DeclarationError, Signature
 from raftkv.redis.engine.lazy_free import release_in_slices
@@ -47,7 +45,7 @@ class DeclaredProcedure:
         categories: tuple[str, ...],
         hides_command: bool,
     ) -> None:
-        """`since`: the version of the extension. Raises DeclarationError."""
+        """Check the function's declaration. `since`: the version of the extension. Raises DeclarationError."""
         self._function, self._since, self._imports, self._writes = function, since, imports, writes
         self.python_module = function.__module__
         self.hides_command = hides_command
@@ -56,8 +54,9 @@ class DeclaredProcedure:
         if writes and in_transactions:
             raise DeclarationError(f"{function.__name__}: a procedure that writes cannot run in transactions")
         self._signature = Signature.of(function, name, function.__name__)
-        first = next(iter(inspect.signature(function).parameters), "")
-        if typing.get_type_hints(function).get(first) is not ClientHandle:
+        self._signature.is_of_procedure = True
+        first = next(iter(bare_signature(function).parameters), "")
+        if annotation_if_defined(function, first) is not ClientHandle:
             raise DeclarationError(f"{function.__name__}: its first parameter must be client: raftkv.ClientHandle")
         if self._signature.keys[0]:
             raise DeclarationError(f"{function.__name__}: a procedure has no keys, so rename the parameter key or keys")

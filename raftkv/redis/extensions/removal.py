@@ -4,8 +4,6 @@ Once no member loads the extension, the log deactivates it (`replica/system/sche
 its commands stop the member, because it would otherwise skip a write that the others execute.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 
@@ -50,7 +48,7 @@ def _spec(schema: CodeSchema, shape: CommandShape) -> Spec:
 
 
 def check_no_keys(keyspace: Keyspace, missing: Iterable[CodeSchema]) -> None:
-    """Raises WrongMachine if a key has a type of these extensions."""
+    """Check that no key has a type of the missing extensions. Raises WrongMachine."""
     owners = {each.name: schema for schema in missing for each in schema.types}
     for database in keyspace.with_hidden if owners else ():
         for key, value in database.values.items():

@@ -4,8 +4,6 @@ A version may gain commands, optional arguments, settings, types and fields. It 
 members have them and they are recorded.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 from functools import cache
@@ -30,7 +28,7 @@ _OWN_ENCODING: Final = TypeShape("chunks")
 
 @cache
 def schema_of(definition: Definition) -> CodeSchema:
-    """In format 0.6."""
+    """Return the schema of an extension's version, in format 0.6."""
     commands = sorted(definition.commands.items())
     return CodeSchema(
         definition.name,
@@ -70,7 +68,7 @@ def _shape(cls: type, changed: ClassChanges | None = None) -> TypeShape:
 
 
 def check_versions(loaded: Sequence[Definition], active: ActiveVersions, schemas: Sequence[CodeSchema]) -> None:
-    """Raises SchemaChanged unless the active versions and all later ones read the stored values."""
+    """Check that the active versions and all later ones read the stored values. Raises SchemaChanged."""
     for definition in loaded:
         name, number = definition.name, definition.version[0]
         recorded = [each for each in schemas if each.extension == name]
@@ -87,7 +85,7 @@ def check_versions(loaded: Sequence[Definition], active: ActiveVersions, schemas
 
 @cache
 def _check_types(recorded: CodeSchema, definition: Definition, *, is_newest: bool) -> None:
-    """Raises SchemaChanged unless this version reads all values of the recorded one, which is the same or older.
+    """Check that this version reads all values of the recorded one, which is the same or older. Raises SchemaChanged.
     `is_newest`: no later version is recorded, which could have the default of a new field."""
     classes = _classes(definition)
     for stored in recorded.types:
@@ -127,7 +125,7 @@ def recorded_types(definition: Definition, schemas: Sequence[CodeSchema]) -> dic
 
 
 def check_values(keyspace: Keyspace, kinds: Iterable[ValueType]) -> None:
-    """Raises SchemaChanged if a class would drop or reinterpret data in these keys."""
+    """Check that no class would drop or reinterpret data in the stored keys. Raises SchemaChanged."""
     for kind in (each for each in kinds if each.depends_on_data):
         for value in (each for database in keyspace.with_hidden for each in database.values.values()):
             if type(value) is ModuleValue and value.type_name == kind.name and value.version <= kind.version:

@@ -1,7 +1,5 @@
 """Converts between instances of an extension's class and the chunks that the keyspace stores."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
@@ -30,7 +28,9 @@ class ExtensionFailed(Exception):
 
 
 class ValueType(NamedTuple):
-    """version: the newest version of the extension in which this class implements the type.
+    """How one class of an extension is encoded and decoded.
+
+    version: the newest version of the extension in which this class implements the type.
     subclass: the class that has replaced this one, if it is a subclass. It decodes the values instead.
     depends_on_data: the class fits the recorded schemas only if `from_chunks` accepts all stored values.
     to_whole_chunks: like `to_chunks`, but raises TypeError if they would lack a part. None: the class encodes itself.
@@ -47,7 +47,8 @@ class ValueType(NamedTuple):
 
 
 def value_type(cls: Any, name: str, version: int, changed: ClassChanges | None = None) -> ValueType:
-    """`changed`: see `Comparison.changed`. Raises DeclarationError."""
+    """Return the encoding of a class: its own methods, or one derived from its declaration. `changed`: see
+    `Comparison.changed`. Raises DeclarationError."""
     methods = [getattr(cls, each) for each in ("to_chunks", "from_chunks") if hasattr(cls, each)]
     if len(methods) == 2:
         return ValueType(name, version, *methods)
@@ -87,7 +88,8 @@ def stored_type(cls: type) -> inspect.Type:
 
 
 def redis_form(cls: Any, kind: ValueType, *, reads_files: bool) -> RedisForm:
-    """For a class with `to_rdb` and `from_rdb`. `reads_files`: outside a member, where `from_rdb_file` may run."""
+    """Return the RDB form of a class with `to_rdb` and `from_rdb`. `reads_files`: outside a member, where
+    `from_rdb_file` may run."""
     from_rdb = getattr(cls, "from_rdb_file", cls.from_rdb) if reads_files else cls.from_rdb
 
     def write(stored: ModuleValue) -> Any:

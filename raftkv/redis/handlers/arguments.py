@@ -3,23 +3,20 @@
 All functions raise Refused with the error text of Redis. What counts as a number is in raftkv/commands/numbers.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv.commands import refusals
 from raftkv.commands.numbers import INT64_MAX, INT64_MIN, parse_integer
 from raftkv.commands.refusals import NOT_A_FLOAT, NOT_AN_INTEGER, NOT_POSITIVE, SYNTAX, Refused, invalid_expire_time
-from raftkv.commands.replies import Error
+from raftkv.commands.replies import Error, wrong_arity
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.deadlines import RELATIVE_MS_MIN
+from raftkv.redis.engine.versions import VALKEY_9_2_OPTIONS_SINCE
 from raftkv.redis.math.double import parse_double
 from raftkv.redis.math.long_double import LongDouble, parse_long_double
-
-T = TypeVar("T")
 
 EXPIRY_UNITS: Final = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 """Option -> (milliseconds in one unit, whether the time counts from now). EXAT and PXAT count from 1970."""
@@ -132,6 +129,15 @@ def random_options(argv: list[bytes], option: bytes) -> tuple[int, bool]:
     return count, has_option
 
 
+def has_last_option(keyspace: Keyspace, argv: list[bytes], option: bytes) -> bool:
+    """Check the only option of MOVE or SISMEMBER, which follows two arguments. `argv` has more than these."""
+    if keyspace.is_before(VALKEY_9_2_OPTIONS_SINCE):
+        raise Refused(wrong_arity(argv[0].lower().decode()))
+    if len(argv) > 4 or argv[3].upper() != option:
+        raise Refused(SYNTAX)
+    return True
+
+
 def multi_pop_options(args: list[bytes], low_end: bytes, high_end: bytes) -> tuple[list[bytes], bool, int]:
     """Read ``numkeys key [key ...] low_end|high_end [COUNT count]`` of LMPOP and ZMPOP. Return the keys, whether the
     low end is meant, and how many elements to remove."""
@@ -151,7 +157,7 @@ _REMEMBERED_BYTES_MAX: Final = 512
 """So many results are remembered, each for arguments of at most so many bytes together."""
 
 
-def remembering(read: Callable[[list[bytes]], T]) -> Callable[[list[bytes]], T]:
+def remembering[T](read: Callable[[list[bytes]], T]) -> Callable[[list[bytes]], T]:
     """Let a function remember its last results, because many clients send the same options again and again. The caller
     must not change a result."""
     known = lru_cache(_REMEMBERED)(lambda args: read(list(args)))

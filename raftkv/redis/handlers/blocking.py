@@ -10,8 +10,6 @@ The handlers of these commands never wait. They run inside MULTI and scripts, an
 Without an element they reply null.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, ClassVar, Final
@@ -24,7 +22,8 @@ from raftkv.commands.specs import Specs
 from raftkv.machine.envelope import decode_envelope
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Collection, type_name
-from raftkv.redis.engine.versions import REDIS_8_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.engine.versions import REDIS_8_12_REPLIES_SINCE, REDIS_8_REPLIES_SINCE, SECOND_RELEASE
+from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import remembering
 from raftkv.redis.math.long_double import parse_long_double
 from raftkv.redis.put_back import note_pop
@@ -34,6 +33,7 @@ from raftkv.redis.types.stream.delivery import XREADGROUP_ARITY, claim_due_ms, r
 from raftkv.redis.types.stream.reading import ReadOptions, read_options
 from raftkv.redis.types.stream.value import Stream
 from raftkv.redis.types.zset import commands as zsets
+from raftkv.redis.types.zset import moving
 from raftkv.redis.types.zset.value import SortedSet
 
 command: Final = Specs("list", acl="list", version=SECOND_RELEASE)
@@ -70,12 +70,14 @@ class Wait(ABC):
     nothing: the reply of a command that must not wait.
     needs_growth: whether a key that has elements may still have too few.
     gives_back: whether `give_back` returns a command.
+    blocks: False if waiting is pointless, so that the client gets `nothing` at once.
     """
 
     value_type: ClassVar[type[Collection]]
     length_command: ClassVar[bytes] = b""
     nothing: ClassVar[Reply] = NULL_ARRAY
     needs_growth = False
+    blocks = True
     gives_back: ClassVar[bool] = False
 
     def __init__(self, keys: list[bytes], timeout_ms: int) -> None:
@@ -97,14 +99,15 @@ class Wait(ABC):
         return any(db.peek_stored(name) is not None for name in self.keys)
 
     def failing_read(self, db: Database) -> list[bytes] | None:
-        """See `Waiting.failing_read`. The first key that exists decides."""
+        """Return a read that fails with WRONGTYPE, if the first key that exists has another type. See
+        `Waiting.failing_read`."""
         for name in self.keys if self.length_command else ():
             if (value := db.peek_stored(name)) is not None:
                 return None if type_name(value) == self.value_type.type_name else [self.length_command, name]
         return None
 
     def side_effects(self, db: Database, now_ms: int) -> list[list[bytes]]:  # noqa: ARG002
-        """See `Waiting.side_effects`."""
+        """Return the writes that record a command which finds nothing. See `Waiting.side_effects`."""
         return []
 
     def due_ms(self, db: Database) -> int | None:  # noqa: ARG002
@@ -230,6 +233,22 @@ class _Scored(Wait):
         return [b"ZADD", reply[0], b"NX", *(arg for pair in pairs for arg in pair)]
 
 
+class _MoveScored(Wait):
+    """Members with the lowest or the highest scores, which go to another sorted set."""
+
+    value_type = SortedSet
+    length_command = b"ZCARD"
+
+    def __init__(self, source: bytes, target: bytes, timeout_ms: int, selection: moving.MovedRange) -> None:
+        super().__init__([source], timeout_ms)
+        self._target = target
+        self._selection = selection
+        self.blocks = source != target
+
+    def take(self, db: Database, name: bytes) -> Reply:
+        return moving.move_selected(db, name, self._target, self._selection)
+
+
 class _GroupEntries(Wait):
     """Entries of streams that a consumer group has not seen yet, and with CLAIM those that have been pending long
     enough. A stream is also ready if it or its group is gone: the client then gets the error of a new
@@ -296,7 +315,10 @@ class _GroupEntries(Wait):
                 return _STREAM_GONE
             if self._options.group not in stream.groups:
                 return _GROUP_GONE
-        return read_as_group(db, self._options._replace(names=[name], ids=[b">"]))
+        names = [name]
+        if not db.keyspace.is_before(REDIS_8_12_REPLIES_SINCE):  # a transaction may have added to several streams
+            names = [each for each in self._options.names if each == name or self.is_ready(db, each)]
+        return read_as_group(db, self._options._replace(names=names, ids=[b">"] * len(names)))
 
 
 class _Probe(Wait):
@@ -342,7 +364,11 @@ def _blocking(name: str, arity: int, flags: str, **more: Any) -> Callable[[ReadW
     def add(parse: ReadWait) -> ReadWait:
         read = remembering(parse)  # workers repeat their command, and its timeout is slow to parse
 
-        @command(name, arity, flags, wait_ms=lambda argv: read(argv).timeout_ms, **more)
+        def wait_ms(argv: list[bytes]) -> int | None:
+            wait = read(argv)
+            return wait.timeout_ms if wait.blocks else None
+
+        @command(name, arity, flags, wait_ms=wait_ms, **more)
         def take_now(db: Database, argv: list[bytes]) -> Reply:
             try:
                 wait = read(argv)
@@ -404,6 +430,14 @@ def _bzpop(argv: list[bytes]) -> Wait:
 def _bzmpop(argv: list[bytes]) -> Wait:
     names, lowest, count = zsets.read_zmpop(argv[2:])
     return _Scored(names, read_timeout(argv[1]), lowest=lowest, count=count)
+
+
+@_blocking(
+    "bzmove", -5, "write denyoom blocking", cost=costs.moved_members, cost_use="upper limit", **moving.MOVING, **_SORTED
+)
+def _bzmove(argv: list[bytes]) -> Wait:
+    lowest, timeout_ms = moving.read_end(argv[3]), read_timeout(argv[4])
+    return _MoveScored(argv[1], argv[2], timeout_ms, moving.MovedRange(lowest, moving.read_count(argv[5:])))
 
 
 _WAITS[b"xreadgroup"] = XREADGROUP_ARITY, lambda argv: _GroupEntries(read_options(argv))

@@ -16,8 +16,6 @@ The rules for a cost function:
 - It changes only with the machine's version. Otherwise members would refuse different commands, and diverge.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -38,7 +36,7 @@ from raftkv.redis.engine.versions import (
 )
 from raftkv.redis.handlers.arguments import asks_for_names, index_range, remembering
 from raftkv.redis.rdb import type_numbers
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.expiring import Expiring
 from raftkv.redis.types.list.chunked_list import CHUNK_MAX
 from raftkv.redis.types.list.value import List
 from raftkv.redis.types.stream.value import Stream
@@ -225,7 +223,7 @@ def counting_small(spec: Command, handler: Handler) -> Handler:
 
     def count(db: Database, argv: list[bytes]) -> Reply:
         used = db.keyspace.script_keys
-        if end and len(used) < _FREE_KEYS:  # hot
+        if end and len(used) < _FREE_KEYS:  # a frequent case
             used.add((db.number, argv[1]))
             return handler(db, argv)
         for name in argv[1:end]:
@@ -290,7 +288,8 @@ def _scan(cursor_position: int) -> CostFunction:
 
 
 def _pattern_cost(db: Database, pattern: bytes) -> int:
-    """Only a script's last pattern counts as translated, because a script can use more than the cache holds."""
+    """Return the cost of translating a pattern. Only a script's last pattern counts as translated, because a script can
+    use more than the cache holds."""
     if pattern == db.keyspace.script_pattern:
         return len(pattern) // _TRANSLATED_BYTES_PER_UNIT
     return len(pattern) * _PATTERN_BYTE_COST
@@ -314,7 +313,7 @@ def copy(db: Database, argv: list[bytes]) -> Cost:
     stream = _stream(db, argv, 1)
     if stream is not None:  # the next command may need its own copy of a group with all consumers
         return Cost(len(stream) // 5)
-    if type(stored := db.values.get(argv[1])) is ExpiringHash:  # expired fields are copied, too
+    if isinstance(stored := db.values.get(argv[1]), Expiring):  # expired fields are copied, too
         return Cost(len(stored) // 5 + len(stored.deadlines))
     members = _members(db, argv[1])
     if type_name(db.peek_stored(argv[1])) != List.type_name:
@@ -331,6 +330,16 @@ def moved_elements(db: Database, argv: list[bytes]) -> Cost:
 
 MOVED_PER_UNIT: Final = 3
 """How many elements move from one list to another in one cost unit."""
+
+
+def moved_members(db: Database, argv: list[bytes]) -> Cost:
+    """The most that ZMOVE and BZMOVE can cost."""
+    count = _count_option(argv, 4, INT64_MAX if argv[3].upper() == b"BYSCORE" else 0)
+    return Cost(min(count, _members(db, argv[1])) * MOVED_MEMBER_COST if count > 1 else 0)
+
+
+MOVED_MEMBER_COST: Final = 2
+"""The cost units to move a member from one sorted set to another."""
 
 
 def memory_usage(db: Database, argv: list[bytes]) -> Cost:
@@ -500,6 +509,23 @@ def _bytes_in_range(argv: list[bytes], length: int) -> int:
     per_byte = 8 if argv[-1].upper() == b"BIT" else 1
     first, end = index_range(_number_at(argv, 2), _number_at(argv, 3), length * per_byte)
     return (end - first) // per_byte
+
+
+@ending_early
+def bit_offsets(db: Database, argv: list[bytes]) -> Cost:
+    """The cost of BITRANGEINTARRAY."""
+    length = _string_bytes(db, argv[1])
+    if b"BIT" not in map(bytes.upper, argv[4:]):
+        length = _bytes_in_range([*argv[:4], b"BYTE"], length)
+    limit = _number_at(argv, len(argv) - 1) if argv[-2].upper() == b"LIMIT" else OFFSETS_MAX
+    return Cost(length // STRING_BYTES_PER_UNIT + min(8 * length, max(0, limit), OFFSETS_MAX) // OFFSETS_PER_UNIT)
+
+
+OFFSETS_MAX: Final = 2_000_000
+"""The most offsets in a reply of BITRANGEINTARRAY. One SETBIT makes a string with four billion bits."""
+
+OFFSETS_PER_UNIT: Final = 4
+"""How many offsets of bits are listed in one cost unit."""
 
 
 def lcs(db: Database, argv: list[bytes]) -> Cost:

@@ -3,22 +3,22 @@
 The format of the copied value is in raftkv/redis/rdb/.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MAX
-from raftkv.commands.refusals import SYNTAX, WRONG_FOOTER, Refused
+from raftkv.commands.refusals import SYNTAX, WRONG_FOOTER, Refused, invalid_expire_time
 from raftkv.commands.replies import OK, Error, Reply
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.packed import packed
+from raftkv.redis.engine.versions import MEMBER_DEADLINES_SINCE, REDIS_8_12_REPLIES_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import integer
-from raftkv.redis.rdb import TOO_LARGE_UNPACKED, TOO_MANY_MEMBERS, Malformed
-from raftkv.redis.rdb.payload import WrongFooter, payload_of, value_of
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.rdb import TOO_LARGE_UNPACKED, TOO_MANY_MEMBERS, UNCONVERTED_BITMAP, Malformed
+from raftkv.redis.rdb.payload import WrongFooter, check_footer, payload_of, value_of
+from raftkv.redis.types.expiring import Expiring
 from raftkv.redis.types.module.value import ModuleValue
+from raftkv.redis.types.set.expiring import ExpiringSet
 from raftkv.redis.types.stream.value import Stream
 from raftkv.redis.types.string.rope import String
 
@@ -27,6 +27,10 @@ command: Final = Specs("generic")
 _BUSY_KEY: Final = Error("BUSYKEY Target key name already exists.")
 _NEGATIVE_TTL: Final = Error("ERR Invalid TTL value, must be >= 0")
 _MALFORMED: Final = Error("ERR Bad data format")
+_BITMAP: Final = Error(
+    "ERR a Roaring bitmap cannot be restored by a script, or if its string is too large for a command (64 MB by"
+    " default). Send RESTORE directly, or use raftkv import"
+)
 
 DUMPED_BYTES_MAX: Final = 64 * 1024 * 1024
 """DUMP refuses a longer string. RESTORE could not take it, because a command cannot be longer (raftkv/wire/limits.py).
@@ -65,7 +69,11 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     ttl_ms = integer(ttl)
     if ttl_ms < 0:
         return _NEGATIVE_TTL
+    is_too_far = b"ABSTTL" not in options and ttl_ms + db.keyspace.log_time_ms + db.keyspace.date_ahead_ms > INT64_MAX
     try:
+        if is_too_far and not db.keyspace.is_before(REDIS_8_12_REPLIES_SINCE):
+            check_footer(payload, db.keyspace.version)  # Redis checks the footer first
+            return invalid_expire_time("restore")
         members_max = db.keyspace.budget.members_max(len(payload))
         on_members = None if db.keyspace.is_first_version else db.keyspace.budget.add
         value = value_of(
@@ -83,16 +91,18 @@ def restore(db: Database, argv: list[bytes]) -> Reply:
     except Malformed as error:
         if str(error) in (TOO_MANY_MEMBERS, TOO_LARGE_UNPACKED):
             raise Refused(_MALFORMED.text, is_limit=True) from None
-        return _MALFORMED
+        return _BITMAP if str(error) == UNCONVERTED_BITMAP else _MALFORMED
     keyspace = db.keyspace
     if isinstance(value, ModuleValue):
         _check_extension(db, value)
     if isinstance(value, Stream):
         value.cut_long_nodes()
     deadline_ms = keyspace.deadline_at(ttl_ms) if b"ABSTTL" in options else ttl_ms + keyspace.log_time_ms
-    # Redis also treats a deadline that does not fit into 64 bits as one that has passed.
+    # Older entries also treat a deadline that does not fit into 64 bits as one that has passed.
     is_over = ttl_ms and (keyspace.has_reached(deadline_ms) or deadline_ms + keyspace.date_ahead_ms > INT64_MAX)
-    if isinstance(value, ExpiringHash):
+    if isinstance(value, ExpiringSet):
+        keyspace.require_in_all_groups(MEMBER_DEADLINES_SINCE)
+    if isinstance(value, Expiring):
         value.convert_deadlines(lambda each: keyspace.deadline_at(each + keyspace.date_ahead_ms))  # a payload has dates
         value.remove_expired(keyspace.now, len(value))
         is_over = is_over or not value

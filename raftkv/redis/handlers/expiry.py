@@ -7,8 +7,6 @@ EXPIRE counts from the time of the log entry, because all members must set the s
 of the reply.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.numbers import INT64_MIN

@@ -3,8 +3,6 @@
 The commands that search for keys are in scan.py, and those for the time to live are in expiry.py.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OBJECT, SYNTAX, Refused, across_groups
@@ -12,8 +10,9 @@ from raftkv.commands.replies import OK, Error, Reply, Simple
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import Stored, type_name
+from raftkv.redis.engine.versions import VALKEY_9_2_OPTIONS_SINCE
 from raftkv.redis.handlers import costs
-from raftkv.redis.handlers.arguments import database_number, integer32
+from raftkv.redis.handlers.arguments import database_number, has_last_option, integer32
 
 command: Final = Specs("generic", acl="keyspace")
 
@@ -74,22 +73,29 @@ def _rename(db: Database, source: bytes, target: bytes, *, replace: bool) -> boo
         return False
     if source == target:
         return True
-    deadline_ms = db.expires.get(source)
-    if not place(db, target, value, deadline_ms, replace=replace):
+    if not _store_like(db, target, value, db, source, replace=replace):
         return False
     db.remove(source)
     return True
 
 
-@command("move", 3, "write fast", keys="RW access update")
+@command(
+    "move",
+    -3,
+    "write fast",
+    keys="RW access update",
+    new_options=(VALKEY_9_2_OPTIONS_SINCE, lambda argv: len(argv) > 3),
+)
 def move(db: Database, argv: list[bytes]) -> Reply:
-    """Replies 0, and moves nothing, if the other database has a key of this name."""
+    """Move a key to another database. Without REPLACE, it replies 0 and moves nothing if the other database has a key
+    of this name."""
+    replace = len(argv) > 3 and has_last_option(db.keyspace, argv, b"REPLACE")
     target = _named(db, argv[2])
     if target is db:
         return SAME_OBJECT
     name = argv[1]
     value = db.fetch_stored(name)
-    if value is None or not place(target, name, value, db.expires.get(name), replace=False):
+    if value is None or not _store_like(target, name, value, db, name, replace=replace):
         return 0
     db.remove(name)
     return 1
@@ -107,7 +113,7 @@ def copy(db: Database, argv: list[bytes]) -> Reply:
     if value is None:
         return 0
     copied = value if isinstance(value, bytes) else value.copy()
-    return int(place(target, target_name, copied, db.expires.get(source_name), replace=replace))
+    return int(_store_like(target, target_name, copied, db, source_name, replace=replace))
 
 
 def _copy_options(db: Database, argv: list[bytes]) -> tuple[Database, bool]:
@@ -130,17 +136,24 @@ def _named(db: Database, number: bytes) -> Database:
     return db.keyspace.database_beside(db, database_number(number, len(db.keyspace.databases)))
 
 
-def place(db: Database, name: bytes, value: Stored, deadline_ms: int | None, *, replace: bool) -> bool:
-    """Store a value together with its deadline. Return False, and store nothing, if the key exists and `replace` is
-    False."""
+def _store_like(db: Database, name: bytes, value: Stored, source_db: Database, source: bytes, *, replace: bool) -> bool:
+    """Store a value with the deadline and the protection of its source. Return False, and store nothing, if the key
+    exists and `replace` is False."""
+    deadline_ms = source_db.expires.get(source)
     if db.fetch_stored(name) is not None and not replace:
         return False
+    place(db, name, value, deadline_ms, is_protected=source in source_db.protected.members)
+    return True
+
+
+def place(db: Database, name: bytes, value: Stored, deadline_ms: int | None, *, is_protected: bool) -> None:
+    """Store a value together with its deadline and its protection."""
     db.replace(name, value)
     db.note_deadlines(name)
+    db.set_protected(name, is_protected)
     if deadline_ms is not None:
         is_locked = db.keyspace.is_committing  # so it may have outlived its deadline
         db.expire_at(name, db.keyspace.now.postponed(deadline_ms) if is_locked else deadline_ms)
-    return True
 
 
 # Databases
@@ -163,11 +176,12 @@ def flushdb(db: Database, argv: list[bytes]) -> Reply:
     "flushall", -1, "write", group="server", acl="keyspace dangerous", cost=costs.all_databases, scope="all databases"
 )
 def flushall(db: Database, argv: list[bytes]) -> Reply:
-    """With several groups, the client's member sends it to each of them. A script cannot do that."""
+    """Empty all databases. With several groups, the client's member sends FLUSHALL to each of them. A script cannot do
+    that."""
     _check_mode(argv)
     keyspace = db.keyspace
-    if (keyspace.elsewhere or keyspace.spread) and keyspace.is_scripting:
-        with_slots = (group for owner in keyspace.spread.values() for group in owner.groups)
+    if (keyspace.elsewhere or keyspace.sharded) and keyspace.is_scripting:
+        with_slots = (group for owner in keyspace.sharded.values() for group in owner.groups)
         raise Refused(across_groups([keyspace.group, *keyspace.elsewhere.values(), *with_slots]), is_limit=True)
     for database in keyspace.databases:
         database.clear()

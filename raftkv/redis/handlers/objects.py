@@ -5,8 +5,6 @@ of a container has a spec for each subcommand, named ``object|encoding``. The ha
 subcommand among these specs. So the code, the checks of arity and COMMAND DOCS always have the same subcommands.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.numbers import parse_integer

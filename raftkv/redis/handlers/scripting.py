@@ -3,8 +3,6 @@
 The script itself is in the log, and every member runs it. raftkv/redis/scripting/ has the way from here to the program.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftkv.commands.command import Kind
@@ -52,7 +50,7 @@ def host_of(db: Database) -> ScriptHost:
 def split_keys(argv: list[bytes], refusal: Error = NOT_AN_INTEGER) -> tuple[list[bytes], list[bytes]]:
     """Return the keys and the other arguments of a script. The third argument is the number of keys. Raises Refused."""
     end = _ENDS_OF_KEYS.get(argv[2])
-    if end is not None and end <= len(argv):  # hot
+    if end is not None and end <= len(argv):  # a frequent case
         return argv[3:end], argv[end:]
     count = parse_integer(argv[2])
     if count is None:
@@ -71,9 +69,9 @@ def _cost_of_eval(db: Database, argv: list[bytes]) -> Cost:
 
 def _cost_of_evalsha(db: Database, argv: list[bytes]) -> Cost:
     host: ScriptHost = db.keyspace.host
-    sha = argv[1].lower()
+    sha = argv[1] if argv[1] in host.scripts else argv[1].lower()
     if sha in host.scripts:
-        return _LITTLE if host.runner.work.get(sha) == 0 else cost_of_run(db, sha)  # hot
+        return _LITTLE if host.runner.work.get(sha) == 0 else cost_of_run(db, sha)  # a frequent case
     text = db.keyspace.scripts.find(sha)  # after a restart, or because there are too many scripts to keep
     return _LITTLE if text is None else cost_of_new(text)
 

@@ -8,12 +8,10 @@ the elements. Both take a pattern. For the element ``7``:
     #                 the element itself (only for GET)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from raftkv.commands.refusals import SYNTAX, WRONG_TYPE, Refused
 from raftkv.commands.replies import Error, Reply
@@ -51,7 +49,6 @@ def _cost(db: Database, argv: list[bytes]) -> costs.Cost:
 
 command: Final = Specs("generic", acl="set sortedset list dangerous", cost=_cost, script_steps=10)
 
-S = TypeVar("S", list[bytes], range)
 
 _NOT_NUMBERS: Final = Error("ERR One or more scores can't be converted into double")
 _LONG_BYTES_MAX: Final = 1024 * 1024 * 1024
@@ -128,6 +125,8 @@ def sort(db: Database, argv: list[bytes], *, may_store: bool = True) -> Reply:
     reach = db.keyspace.reach_of(db.number, argv[1:2] if options.target is None else [argv[1], options.target])
     if reach is not None and not reaches_patterns(reach, [options.by or b"", *options.get_patterns]):
         raise Refused(_OTHER_SLOTS, is_limit=True)
+    if may_store and db.overdue:
+        db.remove_expired_members(argv)
     found = db.peek(argv[1])
     if options.is_unsorted and isinstance(found, List | SortedSet):
         elements = _stored_part(found, options)
@@ -186,7 +185,7 @@ def _elements_of(found: Value | None) -> list[bytes]:
     raise Refused(WRONG_TYPE)
 
 
-def _limit(elements: S, options: _Options) -> S:
+def _limit[S: (list[bytes], range)](elements: S, options: _Options) -> S:
     start = max(0, options.start)
     return elements[start:] if options.count_max < 0 else elements[start : start + options.count_max]
 

@@ -3,8 +3,6 @@
 Python's `float` does not fit: it accepts underscores and surrounding space, and does not know hexadecimal numbers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from math import inf, isinf

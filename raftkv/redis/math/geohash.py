@@ -11,8 +11,6 @@ All calculations follow the order of Redis's calculations. Otherwise the last di
 always the same as min + half.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Callable, Iterator

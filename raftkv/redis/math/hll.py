@@ -17,8 +17,6 @@ form, and large integers compare all registers together.
 The estimate is that of O. Ertl ("New cardinality estimation algorithms for HyperLogLog sketches", 2017), as in Redis.
 """
 
-from __future__ import annotations
-
 import re
 from binascii import a2b_base64, b2a_base64
 from functools import lru_cache

@@ -8,8 +8,6 @@ is rounded to 64 bits, half to even, as the hardware does. The result is exact o
 double has another size. So all members agree.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from functools import lru_cache

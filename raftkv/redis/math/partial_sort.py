@@ -10,8 +10,6 @@ the square of their count ("A Killer Adversary for Quicksort", 1999). So above `
 the order of their positions.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Final
 

@@ -4,6 +4,7 @@ Each file knows one layer, and uses the layers below it:
 
     payload                             a whole payload: type, value, version, checksum
     forms, importing, exporting         what each data type implements, in its own rdb.py
+    roaring                             bitmaps, for the importer and the front end only
     walk                                where a value ends
     fields                              lengths, strings, doubles
     listpack, ziplist, zipmap, intset   small collections inside one string
@@ -18,8 +19,6 @@ The encoding of a value that was read follows Redis's rules. Redis checks listpa
 `sanitize-dump-payload` is set; raftkv always does. As in Redis, a collection must have members, and no duplicates.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 
@@ -31,3 +30,5 @@ class Malformed(Exception):
 TOO_MANY_MEMBERS: Final = "too many members for a payload of this length"
 TOO_LARGE_UNPACKED: Final = "the compressed strings are too large"
 """These two are limits of raftkv. Redis would accept the payload."""
+
+UNCONVERTED_BITMAP: Final = "a Roaring bitmap has not been converted"

@@ -10,8 +10,6 @@ The XOR works on large integers. The rest is folded again with shorter and short
 takes 20 microseconds for a kilobyte.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Final
 

@@ -1,7 +1,5 @@
 """How `raftkv export` encodes a value chunk by chunk, without building it in memory."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from typing import IO, Final, Literal, NamedTuple
@@ -16,12 +14,17 @@ _COPIED_BYTES: Final = 1 << 20
 
 
 class ExportTarget(NamedTuple):
-    """time_ms: the running time of the backup. date_ahead_ms: see `FieldWriter`. temporary_file: opens one."""
+    """The server that an export is for, and what encoding its values needs.
+
+    time_ms: the running time of the backup. date_ahead_ms: see `FieldWriter`. temporary_file: opens one.
+    is_redis_8_12: whether the file has the RDB version of that server.
+    """
 
     server: TargetServer
     time_ms: int
     date_ahead_ms: int
     temporary_file: Callable[[], IO[bytes]]
+    is_redis_8_12: bool = False
 
 
 class ChunkEncoder(ABC):
@@ -49,7 +52,7 @@ class ChunkEncoder(ABC):
 
 
 class MemberEncoder(ChunkEncoder):
-    """For a collection whose members are written one by one."""
+    """Encodes a collection whose members are written one by one."""
 
     def __init__(self, type_number: int, kind: type[Splittable]) -> None:
         self.type_number = type_number

@@ -8,12 +8,10 @@ for each byte, and the member serves nobody in this time. Compressed strings can
 `FieldReader` refuses a payload if its compressed strings together become larger than one string may be.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from math import inf
 from struct import Struct
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftkv.commands.numbers import parse_integer
 from raftkv.compiled import has_compiled
@@ -46,11 +44,15 @@ class FieldWriter:
 
     date_ahead_ms: date minus running time (`Keyspace.date_ahead_ms`). Streams and hashes contain times.
     machine_version: a script may store a payload, so its log entry decides about the form.
+    length_form: the form of listpacks that the reader needs. None: the reader is unknown.
     warning: why some servers cannot read the value. It continues a sentence that begins with the key.
     """
 
-    def __init__(self, date_ahead_ms: int = 0, machine_version: int = NEWEST) -> None:
+    def __init__(
+        self, date_ahead_ms: int = 0, machine_version: int = NEWEST, length_form: listpack.LengthForm | None = None
+    ) -> None:
         self.parts: list[bytes] = []
+        self.length_form = length_form
         self.date_ahead_ms = date_ahead_ms
         self.machine_version = machine_version
         self.warning = ""
@@ -110,7 +112,7 @@ def encoded_length(length: int) -> bytes:
 
 
 def string_at(data: bytes, at: int) -> tuple[bytes, int]:
-    """Return the string at `at`, and where it ends. Raises Malformed, or IndexError if `at` is behind the data. Hot."""
+    """Return the string at `at`, and where it ends. Raises Malformed, or IndexError if `at` is behind the data."""
     head = data[at]
     if head < 1 << 6 and len(text := data[at + 1 : (end := at + 1 + head)]) == head:
         return text, end
@@ -118,8 +120,7 @@ def string_at(data: bytes, at: int) -> tuple[bytes, int]:
     return reader.string(), reader.at
 
 
-M = TypeVar("M")
-Unpack = Callable[[bytes, float], list[M]]
+type Unpack[M] = Callable[[bytes, float], list[M]]
 """(packed members, how many there may be) -> the members. Raises Malformed."""
 
 _OLD_READERS: Final[dict[Unpack[Any], Unpack[Any]]] = {listpack.unpack: listpack.unpack_padded}
@@ -191,11 +192,11 @@ class FieldReader:
         self._take_members(count)
         return count
 
-    def members(self, unpack: Unpack[M]) -> list[M]:
+    def members[M](self, unpack: Unpack[M]) -> list[M]:
         """Read a string, and return the members that are packed in it."""
         return self.members_of(unpack, self.string())
 
-    def members_of(self, unpack: Unpack[M], packed: bytes) -> list[M]:
+    def members_of[M](self, unpack: Unpack[M], packed: bytes) -> list[M]:
         """Return the members that are packed in `packed`, and count them."""
         if self.machine_version < PORTABLE_LISTPACKS_SINCE:
             unpack = _OLD_READERS.get(unpack, unpack)
@@ -212,7 +213,7 @@ class FieldReader:
 
     def string(self) -> bytes:
         head = self.byte()
-        if head < 1 << 6:  # hot
+        if head < 1 << 6:  # a frequent case
             return self.take(head)
         if head >> 6 != 3:
             return self.take(self._length_from(head))

@@ -1,7 +1,5 @@
 """What a data type provides for DUMP, RESTORE, import and export."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sized
 from typing import Any, ClassVar

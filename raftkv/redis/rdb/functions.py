@@ -1,7 +1,5 @@
 """The payload of FUNCTION DUMP: for each library the byte F5 and its text as a string, then the footer of DUMP."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 

@@ -1,9 +1,4 @@
-"""How `raftkv import` turns a large value into many commands, each with a part of it.
-
-Clients can see the key between two commands. It may then lack parts, but must have nothing that the whole value lacks.
-"""
-
-from __future__ import annotations
+"""How `raftkv import` turns a large value into many commands, each with a part of it."""
 
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
@@ -11,11 +6,6 @@ from typing import NamedTuple
 from raftkv.redis.rdb.fields import FieldReader
 
 Arguments = list[bytes]
-
-
-class Unfinished(Arguments):
-    """A command whose result clients must not see. It shares a transaction with the next command."""
-
 
 DeadlineOf = Callable[[int], int | None]
 """Changes the date at which a key or a field expires. None: it has expired, and is left out."""
@@ -44,7 +34,8 @@ ImportCommands = Callable[[LargeValue], Iterator[Arguments]]
 
 
 def added_by(command: bytes, read_item: Callable[[FieldReader], Arguments]) -> ImportCommands:
-    """For a value that is a count and that many items. `read_item` returns the arguments that add the next one."""
+    """Return the importer for a value that is a count and that many items. `read_item` returns the arguments that add
+    the next one."""
 
     def commands(value: LargeValue) -> Iterator[Arguments]:
         reader = value.reader()

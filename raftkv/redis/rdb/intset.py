@@ -6,8 +6,6 @@ All numbers are little-endian. Redis makes the members wider when a wide one com
 raftkv always writes the narrowest possible form.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import inf
 from struct import Struct, unpack_from

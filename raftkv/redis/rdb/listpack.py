@@ -16,18 +16,21 @@ backwards from the end. The forms are:
 Numbers of more than one byte are little-endian, except in the forms that begin with 110 and 1110.
 
 Servers disagree on a length at the back that fills its bytes exactly. Redis 7 pads it with a byte, and Redis 8.8 does
-not. Each may crash when it reads the other form. raftkv reads both, and writes the padded one.
+not. Each may crash when it reads the other form. raftkv reads both. It writes the padded one, unless it
+knows that the reader is a newer server.
 """
-
-from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from math import inf
-from typing import Final
+from typing import Final, Literal
 
 from raftkv.commands.numbers import parse_integer, signed_size
 from raftkv.compiled import has_compiled
 from raftkv.redis.rdb import TOO_MANY_MEMBERS, Malformed
+
+LengthForm = Literal["padded", "unpadded"]
+
+UNPADDED_SINCE: Final = {"redis": (8, 8), "valkey": (9, 1)}
 
 HEADER_BYTES: Final = 6
 END: Final = b"\xff"
@@ -59,6 +62,12 @@ _SMALL_INTEGERS: Final = {b"%d" % number: bytes((number, 1)) for number in range
 def pack(elements: Iterable[bytes]) -> bytes:
     find = _SMALL_INTEGERS.get
     return join([find(element) or entry(element) for element in elements])
+
+
+def pack_unpadded(elements: Iterable[bytes]) -> bytes:
+    """Like `pack`, in the form of Redis 8.8."""
+    texts = ((element, _UNPADDED.get(_LONG_HEAD_BYTES + len(element))) for element in elements)
+    return join([_text(element) + back if back else entry(element) for element, back in texts])
 
 
 def are_portable(elements: Iterable[bytes]) -> bool:

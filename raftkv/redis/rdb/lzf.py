@@ -9,8 +9,6 @@ Packed bytes are a row of runs. The first bits of a run tell its kind:
 A repeat may include bytes that it has just produced. So one byte can become many.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.compiled import has_compiled

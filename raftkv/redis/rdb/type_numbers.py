@@ -4,8 +4,6 @@ One type of value has several numbers: for its compact form, for its large form,
 versions. The only module values that raftkv reads are those of its own extensions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 STRING: Final = 0
@@ -26,6 +24,14 @@ ZSET_LISTPACK: Final = 17
 LIST_QUICKLIST_2: Final = 18
 SET_LISTPACK: Final = 20
 
+BITMAP: Final = 33
+"""A Roaring bitmap of Redis 8.12."""
+
+TEMPLATE_LISTPACK: Final = 29
+TEMPLATE_ARRAY: Final = 31
+TEMPLATE_HASHES: Final = (TEMPLATE_LISTPACK, TEMPLATE_ARRAY)
+"""Hashes of Redis 8.10 that contain their templates. In files, the numbers 30 and 32 only refer to one."""
+
 STREAM: Final = 15
 STREAM_2: Final = 19
 STREAM_3: Final = 21
@@ -45,8 +51,18 @@ CANDIDATE_HASHES: Final = (CANDIDATE_HASH, CANDIDATE_HASH_LISTPACK)
 EXPIRING_HASHES: Final = (HASH_WITH_DATES, HASH_WITH_TIMES, HASH_LISTPACK_WITH_DATES, *CANDIDATE_HASHES)
 """Hashes with fields that expire: of Valkey 9, and in the forms of Redis 7.4."""
 
+SET_LISTPACK_WITH_DATES: Final = 34
+SET_WITH_TIMES: Final = 35
+EXPIRING_SETS: Final = (SET_LISTPACK_WITH_DATES, SET_WITH_TIMES)
+"""Sets with members that expire, of Redis 8.12."""
+
 VERSION_OF_VALKEY: Final = 80
 """From this version of RDB on, Valkey gives the numbers its own meaning."""
+
+_ONLY_VALKEY: Final = 512
+"""Is added to the numbers above 22 that Valkey writes after that version."""
+
+PATH_HASH: Final = _ONLY_VALKEY + 23
 
 PLAIN: Final = 1
 """A node of LIST_QUICKLIST_2 that is a single element."""
@@ -57,4 +73,6 @@ PACKED: Final = 2
 
 def meant(number: int, version: int) -> int:
     """Return the type that the writer of this version of RDB means by a number."""
+    if number > HASH_WITH_DATES and version > VERSION_OF_VALKEY:
+        return _ONLY_VALKEY + number
     return CANDIDATE_HASH if number == HASH_WITH_DATES and version < VERSION_OF_VALKEY else number

@@ -1,7 +1,5 @@
 """Finds the end of a value in an RDB file without decoding it."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.redis.rdb import Malformed

@@ -15,8 +15,6 @@ content. The forms are:
 Lengths inside a form are big-endian. Everything else is little-endian.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

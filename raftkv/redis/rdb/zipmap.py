@@ -6,8 +6,6 @@ A pair consists of: length of the field, field, length of the value, a byte with
 value, value, unused bytes. A length is one byte, or 0xFE and four bytes, little-endian.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

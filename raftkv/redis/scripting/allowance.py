@@ -11,8 +11,6 @@ Most scripts never get near the base, and have no `ScriptAllowance`. It is creat
 slice of steps or has read much, or when a transaction has used SHARED_STEPS_MIN.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.lua.values import ALLOCATED_BYTES_MAX, ELEMENT_STEPS, FIELD_BYTES, UNREPORTED_STEPS, Runtime
@@ -28,7 +26,7 @@ _ELEMENT_BYTES: Final = 8
 
 
 class ScriptAllowance:
-    """Raises the limits of `runtime`. `steps_used`: those of the earlier scripts of the transaction."""
+    """Increases the limits of `runtime`. `steps_used`: those of the earlier scripts of the transaction."""
 
     def __init__(self, runtime: Runtime, steps_used: int) -> None:
         self.steps_left = STEPS_MAX - steps_used
@@ -63,7 +61,7 @@ class ScriptAllowance:
         self._add_input(size_bytes + len(arguments) * _ELEMENT_BYTES)
 
     def grant(self, steps: int, size_bytes: int) -> None:
-        """Add what stored data has earned. Hot in long scripts."""
+        """Add what stored data has earned. Long scripts call this often."""
         self._add_input(size_bytes or steps * _ELEMENT_BYTES // ELEMENT_STEPS)
         if self._covered_steps:
             covered = min(steps, self._covered_steps)

@@ -1,7 +1,5 @@
 """Finds the commands that a script or a function library can call, by reading its text."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -7,8 +7,6 @@ entry's generator (`Keyspace.read_random`).
 All commands of a script share one budget of work (`runner.py`), reads and writes alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -22,7 +20,7 @@ from raftkv.commands.replies import Error, LazyItems, Reply, Simple
 from raftkv.commands.specs import Spec
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.values import Collection, Packed
-from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_7_4_LUA_SINCE
+from raftkv.redis.engine.versions import OPTIONS_0_3_SINCE, REDIS_7_4_LUA_SINCE, VALKEY_9_2_OPTIONS_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.scripting import pubsub, server_commands
 from raftkv.redis.scripting.clock import script_time
@@ -99,24 +97,30 @@ def known_in(version: int, commands: Mapping[bytes, ScriptCommand]) -> dict[byte
     if version >= REDIS_7_4_LUA_SINCE:
         for name, (handler, arity) in server_commands.table(lambda name: commands[name].handler).items():
             known[name] = known[name.upper()] = ScriptCommand(handler, arity)
+    without_option = [name for name in known if version < _FIRST_OPTION_SINCE.get(name.lower(), 0)]
+    known |= {name: known[name]._replace(arity=3) for name in without_option}
     if version < OPTIONS_0_3_SINCE:
-        known |= {name: each._replace(arity=3) for name, each in known.items() if name.lower() in _WITHSCORE}
         known |= {name: ScriptCommand(_refuse, -1) for name in known if name.lower() in _BLOCKING}
     return known
 
 
-def was_unchecked(argv: list[bytes], reason: str) -> bool:
-    """Whether members without the new options have no such reason to deny a line, because it makes no sense to them."""
+def was_unchecked(argv: list[bytes], reason: str, version: int) -> bool:
+    """Whether members of this version have no such reason to deny a line, because it makes no sense to them."""
     name = argv[0].lower()
+    if version < _FIRST_OPTION_SINCE.get(name, 0):
+        return reason == "key" and len(argv) != 3
+    if version >= OPTIONS_0_3_SINCE:
+        return False
     if name in (b"xread", b"xreadgroup"):
         return reason == "key" and streams_to_read(argv, OLD_READ_OPTIONS) is None
-    if name in _WITHSCORE:
-        return reason == "key" and len(argv) != 3
     return name == b"script" and len(argv) > 1 and argv[1].lower() == b"show"
 
 
-_WITHSCORE: Final = (b"zrank", b"zrevrank")
-"""This option has changed their arity."""
+_FIRST_OPTION_SINCE: Final = {
+    **dict.fromkeys((b"zrank", b"zrevrank"), OPTIONS_0_3_SINCE),
+    **dict.fromkeys((b"move", b"sismember"), VALKEY_9_2_OPTIONS_SINCE),
+}
+"""Before this version, the command takes exactly two arguments."""
 
 _BLOCKING: Final = (b"blmove", b"blpop", b"brpop", b"brpoplpush", b"bzpopmax", b"bzpopmin")
 """Redis 7.0 refuses these commands in scripts. Later versions let them reply at once."""

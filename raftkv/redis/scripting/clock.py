@@ -9,12 +9,10 @@ A script across shards runs on copies (`redis/copies/`), where the counter of it
 microsecond is reserved for those scripts, which the sequencer counts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.replies import Reply
-from raftkv.commands.slots import SPREAD
+from raftkv.commands.slots import SHARDED
 from raftkv.redis.engine.database import Database, Keyspace
 from raftkv.redis.engine.versions import SCRIPT_DATES_SINCE, SCRIPT_TIME_SINCE
 
@@ -45,7 +43,7 @@ def script_time(db: Database, _argv: list[bytes]) -> Reply:
 
 def _take_microsecond(keyspace: Keyspace, term: int, time_us: int, *, is_first: bool) -> int:
     """Take the first usable microsecond from `time_us` on. `is_first`: its millisecond is unused."""
-    is_on_copies = keyspace.group == SPREAD
+    is_on_copies = keyspace.group == SHARDED
     if is_first:
         time_us += _offset_us(term if is_on_copies else keyspace.group, keyspace.date_ahead_ms)
     until_reserved_us = -(time_us + 1) % _RESERVED_EVERY_US

@@ -4,8 +4,6 @@ Cost functions count only the work that grows with the data. But a script can ca
 some of them take ten times as long as GET. `python -m benchmarks.script_steps --commands` measures this.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _FREE: Final = frozenset({b"get", b"set"})
@@ -15,7 +13,7 @@ _QUICK: Final = (
 _SLOW: Final = (
     "hexpire hexpireat hgetex hpexpire hpexpireat hscan hsetex psetex scan setex sscan xadd xautoclaim xclaim xrange"
     " xread xreadgroup xrevrange xtrim zadd zincrby zrange zrangebylex zrangebyscore zrevrange zrevrangebylex"
-    " zrevrangebyscore zscan"
+    " zrevrangebyscore zscan saddex sexpire sexpireat spexpire spexpireat zmove bzmove zmovemember bitrangeintarray"
 )
 _STEPS: Final = dict.fromkeys(_QUICK.encode().split(), 0) | dict.fromkeys(_SLOW.encode().split(), 6)
 _USUAL_STEPS: Final = 3

@@ -5,8 +5,6 @@ with one field, or as nil. The protocol of the client does not matter here. Its 
 (Redis documentation, "Redis Lua API", section "Data type conversion".)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import chain
 from math import isfinite

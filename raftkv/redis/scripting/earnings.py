@@ -9,8 +9,6 @@ All members must count the same. So only lengths and contents matter here, and n
 Any change needs a new version of the machine.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
@@ -58,7 +56,9 @@ _Key = tuple[Database, bytes]
 
 
 class _Account(msgspec.Struct, gc=False):
-    """opening: the steps that the lengths of its keys promised. limit: the same, or more after a measurement.
+    """What scripts may earn, and have earned, with the keys that share this account.
+
+    opening: the steps that the lengths of its keys promised. limit: the same, or more after a measurement.
     free_units: the work that commands may still do without steps.
     may_measure: whether a collection may have longer elements than were assumed.
     earned: the steps that replies have earned. written: what the arguments of writes would earn.
@@ -128,7 +128,7 @@ class Earnings:
         self._size_before = 0
 
     def before_command(self, db: Database, argv: list[bytes]) -> bool:
-        """Find the account of a command, and return whether it needs `after_command`. Hot in long scripts."""
+        """Find the account of a command, and return whether it needs `after_command`. Long scripts call this often."""
         command = self._command = self._traits.get(argv[0]) or self._traits_of(argv[0])
         self._stored_bytes = 0
         if command.has_one_key:

@@ -10,8 +10,6 @@ until all members have SCRIPTS_CHECK_MEMORY_SINCE. The script is then admitted o
 command that needs memory. A script that computes the name of a command is refused.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from raftkv.commands.refusals import Refused
@@ -66,7 +64,7 @@ def _function_may_grow(keyspace: Keyspace, name: bytes) -> bool:
 
 
 def _function_flags(keyspace: Keyspace, name: bytes) -> set[str] | None:
-    """None: there is no such function."""
+    """Return the flags of a function, or None if there is no such function."""
     store = keyspace.scripts
     if name not in store.functions:
         return None

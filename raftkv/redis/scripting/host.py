@@ -4,8 +4,6 @@ Translating takes milliseconds, so it is done once and not at each call. These c
 state: they may be empty on one member and full on another, and all results are the same.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from functools import cache, cached_property, partial
@@ -28,6 +26,8 @@ class ScriptHost:
     commands: what scripts may call.
     scripts: SHA-1 -> translated script.
     """
+
+    __slots__ = ("__dict__", "commands", "scripts")  # `cached_property` makes the attributes in `__dict__` slow
 
     def __init__(self, commands: Mapping[bytes, ScriptCommand]) -> None:
         self.commands = commands

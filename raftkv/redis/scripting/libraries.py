@@ -8,8 +8,6 @@ This takes some microseconds for each function of the library.
 While a library is loaded, it has no globals but `redis` and `server`. `_loading` is an engine for this phase only.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Sequence
@@ -163,7 +161,7 @@ class Libraries:
         return self._runner.run(db, function, keys, arguments, is_read=is_read)
 
     def _write_log(self, level: int, values: Sequence[Value]) -> None:
-        """Only functions log, because the text of their library runs again before each call."""
+        """Write to the log, except while a library registers its functions: its text runs again before each call."""
         if self._registered is None:
             self._runner.caller.write_log(level, values)
 

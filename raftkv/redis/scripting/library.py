@@ -8,8 +8,6 @@ The script itself is replicated, and runs on every member. So `redis.set_repl`, 
 replicate, only checks its arguments, and `redis.log` writes only on the member that answers the script.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
@@ -128,7 +126,7 @@ class Caller:
     rights: the rights of the user who runs the script. None: everything is allowed.
     commands: the commands that the present entry knows. `commands_of` returns them for a version of the machine.
     allowed: the commands that the script may call within its reach, or nothing if each call needs `permitted`.
-    reach: the keys that the script may use in a spread database. None: the database is whole.
+    reach: the keys that the script may use in a sharded database. None: the database is whole.
     reads: collects the keys that a script inside WITHREADS reads.
     earnings: sees each command of a long script. None: it is short so far, and only `last_command` is kept for them.
     has_written: whether a write of the script has succeeded.
@@ -210,7 +208,7 @@ class Caller:
         return found
 
     def _check_reach(self, argv: list[bytes], reach: Reach) -> None:
-        """Raise LuaError if the command uses other keys of a spread database."""
+        """Raise LuaError if the command uses other keys of a sharded database."""
         if argv[0] in self.keys.with_one_key and len(argv) > 1 and argv[1] in reach:
             return
         if self.covers_shard:
@@ -322,9 +320,7 @@ class Caller:
         if self.database.keyspace.is_before(REDIS_7_4_LUA_SINCE) and argv[0].lower() in UNCHECKED_BEFORE:
             return None
         denial = None if self.rights is None else self.rights.denial(argv, self.database.number)
-        if denial is None or self.database.keyspace.has_0_3_options:
-            return denial
-        return None if was_unchecked(argv, denial.reason) else denial
+        return None if denial is None or was_unchecked(argv, denial.reason, self.database.keyspace.version) else denial
 
 
 _COMMAND_STEPS: Final = (None,) * 3
@@ -333,7 +329,7 @@ _COMMAND_STEPS: Final = (None,) * 3
 
 @has_compiled
 def is_surely_within(reach: Reach, steps: KeySteps, argv: list[bytes]) -> bool:
-    """Whether this is a simple command whose keys need no closer look. Hot."""
+    """Whether this is a simple command whose keys need no closer look."""
     keys, start = simple_keys_of(argv, steps), reach.start
     return bool(keys) and all(key in reach.declared if start is None else key.startswith(start) for key in keys)
 
@@ -494,7 +490,7 @@ def sha1hex(runtime: Runtime) -> Value:
 
 
 def set_repl(expected: str, *arguments: Value) -> list[Value]:
-    """`redis.set_repl`: see above. `expected` is a part of an error text."""
+    """`redis.set_repl`: only checks its arguments. `expected` is a part of an error text."""
     if len(arguments) != 1:
         raise failure(f"redis.set_repl() requires {expected}.")
     if to_integer(to_number(arguments[0]) or 0.0) & ~_TARGETS["REPL_ALL"]:
@@ -503,7 +499,7 @@ def set_repl(expected: str, *arguments: Value) -> list[Value]:
 
 
 def log(word: str, write: WriteLog, *arguments: Value) -> list[Value]:
-    """`redis.log`: see above. `word` is a part of an error text."""
+    """`redis.log`: checks the level, and passes the message to `write`. `word` is a part of an error text."""
     if len(arguments) < 2:
         raise failure("redis.log() requires two arguments or more.")
     level = to_number(arguments[0])

@@ -9,8 +9,6 @@
 The scripts of a transaction share their limit. A log entry defers the commands that follow a long script.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
@@ -42,7 +40,7 @@ class _StepBudget(Budget, kw_only=True, gc=True):
     take_free: Callable[[int], int]
 
     def spend(self, units: int, repeated: int = 0) -> None:
-        if not units and not repeated:  # hot
+        if not units and not repeated:  # a frequent case
             return
         steps = units - self.take_free(units - repeated)
         left = self.runtime.steps_left()
@@ -54,7 +52,7 @@ class _StepBudget(Budget, kw_only=True, gc=True):
         self.runtime.spend(steps)
 
     def add(self, units: int, repeated: int = 0) -> None:
-        if not units and not repeated:  # hot
+        if not units and not repeated:  # a frequent case
             return
         steps = units - self.take_free(units - repeated)
         Budget.add(self, units, repeated)
@@ -80,7 +78,8 @@ class ScriptLimits:
         self._is_aborted = False
 
     def begin(self, keyspace: Keyspace, name: bytes, keys: list[bytes], args: list[bytes], is_read: bool) -> None:
-        """Raises Refused if earlier scripts of the transaction have left no steps. Hot."""
+        """Give a script its limits and its own budget. Raises Refused if earlier scripts of the transaction have left
+        no steps."""
         outer = self._outer = keyspace.budget
         steps_max = keyspace.scripts.steps_max or STEPS_MAX
         if self._caller.is_speculative:
@@ -114,7 +113,7 @@ class ScriptLimits:
         return reason, f" Look for an endless loop, or set a higher limit with {command}."
 
     def end(self, keyspace: Keyspace) -> int:
-        """Return the work of the script. Hot."""
+        """Return the work of the script."""
         outer = keyspace.budget = self._outer
         self._running = keyspace.script_pattern = None
         work = self._runtime.steps_used()

@@ -3,8 +3,6 @@
 Members differ in what they report, so these wrappers must take no steps and change no reply.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import Error, Reply
 from raftkv.redis.engine.database import Database, Handler
@@ -73,7 +71,8 @@ def _noting_reads(spec: Command, handler: Handler) -> Handler:
 
 
 def _noting_awaited(spec: Command, handler: Handler) -> Handler:
-    """If a command has several keys, any argument counts as one."""
+    """Wrap a handler so that it notes the awaited keys that a script may write. If a command has several keys, any
+    argument counts as one."""
     has_keys = any(each.key_specs for each in (spec, *spec.subcommands))
     stop = 2 if spec.keys == (1, 1, 1) and len(spec.key_specs) == 1 else None
 

@@ -1,7 +1,5 @@
 """The limits of scripts in log entries before LONG_SCRIPTS_SINCE. Their commands have a budget beside the steps."""
 
-from __future__ import annotations
-
 from raftkv.lua.values import RULES_OF_VERSION_10, RULES_OF_VERSION_11, OutOfSteps, Runtime
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import SCRIPT_COST_MAX, Budget

@@ -3,8 +3,6 @@
 `machine/subscribers.py` explains the two tables of counts. Before SUBSCRIBER_COUNTS_SINCE, the replicated one is empty.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 
@@ -14,10 +12,6 @@ from raftkv.commands.replies import Reply, as_replies
 from raftkv.machine.subscribers import NameKind, SubscriberTable
 from raftkv.redis.engine.database import Database, Handler
 from raftkv.redis.engine.versions import SUBSCRIBER_COUNTS_SINCE
-
-_CHANNEL: Final = NameKind.CHANNEL
-_PATTERN: Final = NameKind.PATTERN
-_SHARD_CHANNEL: Final = NameKind.SHARD_CHANNEL
 
 _TRANSLATION_UNITS: Final = 4
 """The cost of translating one byte of a pattern."""
@@ -32,7 +26,7 @@ def _table(db: Database) -> SubscriberTable:
 
 def receivers(db: Database, channel: bytes, *, to_shard: bool) -> int:
     """Return the reply to PUBLISH or SPUBLISH: a client counts once for the channel, and once for each pattern. Raises
-    Refused, so call this before the message is published. Hot."""
+    Refused, so call this before the message is published."""
     table = _table(db)
     channels, patterns, shard_channels = table.of
     if to_shard:
@@ -64,10 +58,10 @@ def _counts(kind: NameKind, db: Database, argv: list[bytes]) -> Reply:
 
 
 SUBCOMMANDS: Final[dict[str, tuple[Handler, int]]] = {
-    "channels": (partial(_channels, _CHANNEL), -2),
-    "numpat": (lambda db, _argv: len(_table(db).of[_PATTERN]), 2),
-    "numsub": (partial(_counts, _CHANNEL), -2),
-    "shardchannels": (partial(_channels, _SHARD_CHANNEL), -2),
-    "shardnumsub": (partial(_counts, _SHARD_CHANNEL), -2),
+    "channels": (partial(_channels, NameKind.CHANNEL), -2),
+    "numpat": (lambda db, _argv: len(_table(db).of[NameKind.PATTERN]), 2),
+    "numsub": (partial(_counts, NameKind.CHANNEL), -2),
+    "shardchannels": (partial(_channels, NameKind.SHARD_CHANNEL), -2),
+    "shardnumsub": (partial(_counts, NameKind.SHARD_CHANNEL), -2),
 }
 """Subcommand of PUBSUB -> handler and arity."""

@@ -9,8 +9,6 @@ While a script runs:
   stays (`redis/undoing.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
@@ -85,7 +83,7 @@ class Script:
 
     @property
     def subject(self) -> str:
-        """See `Stop.subject`."""
+        """How messages name this script (`Stop.subject`)."""
         return f"script {printable(self.name)}"
 
 
@@ -112,14 +110,14 @@ class Runner:
     def run(
         self, db: Database, script: Script, keys: list[bytes], arguments: list[bytes], is_read: bool = False
     ) -> Reply:
-        """Run a script with a budget of its own. is_read: the client has sent a command that must not write. Hot."""
+        """Run a script with a budget of its own. is_read: the client has sent a command that must not write."""
         is_speculative = self.speculated is not None
         if is_read and script.must_write and not is_speculative:
             return WRITES_IN_READ_ONLY
         keyspace, caller, runtime = db.keyspace, self.caller, self.runtime
         if caller.is_at_replica and script.must_write:
             return READ_ONLY_REPLICA
-        caller.reach = keyspace.reach_of(db.number, keys) if keyspace.spread else None
+        caller.reach = keyspace.reach_of(db.number, keys) if keyspace.sharded else None
         entry = keyspace.entry
         memory_is_full = entry is not None and entry.memory_is_full
         if memory_is_full and needs_memory(script.flags):
@@ -176,10 +174,11 @@ class Runner:
             if type(result) is list:
                 result = first(result)
             if result is OK or (type(result) is bytes and len(result) < BYTES_PER_STEP):  # nearly always
-                return result
-            if limits.allowance is not None:
-                limits.allowance.begin_result()
-            return reply_of(result, caller.resp3, runtime)
+                reply: Reply = result
+            else:
+                if limits.allowance is not None:
+                    limits.allowance.begin_result()
+                reply = reply_of(result, caller.resp3, runtime)
         except LimitError as raised:
             is_of_command = isinstance(raised.value, Table)  # its text has the remedy
             stop = Stop.of(script.subject, failure(raised, script), "" if is_of_command else _NEST_LESS)
@@ -191,6 +190,10 @@ class Runner:
             if is_speculative:
                 raise NeedsEntry(script.name.lower()) from None
             stop = _aborted(script, *limits.abort(keyspace, cause))
+        else:
+            if script.name not in keyspace.finished_scripts:
+                _note_finished(keyspace.finished_scripts, script.name)
+            return reply
         finally:
             keyspace.is_scripting = False
             if keyspace.script_keys:
@@ -210,6 +213,12 @@ class Runner:
         self.work[name] = work if work >= _NOTED_MIN else 0
         if len(self.work) > _NOTED_MAX:
             del self.work[next(iter(self.work))]
+
+
+def _note_finished(finished: dict[bytes, None], name: bytes) -> None:
+    finished[name] = None
+    if len(finished) > _NOTED_MAX:
+        del finished[next(iter(finished))]
 
 
 def _aborted(script: Script, reason: str, advice: str) -> Stop:

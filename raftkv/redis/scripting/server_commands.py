@@ -4,8 +4,6 @@ Every member runs a script, and must get the same replies. So these commands tel
 the others are refused with this reason. A script can write such a reply into a key, so a change needs a new version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

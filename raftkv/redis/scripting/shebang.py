@@ -3,8 +3,6 @@
 All errors have the texts of redis-server. They are raised as Refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import Final, NamedTuple
 
@@ -25,8 +23,11 @@ BAD_NAME: Final = (
 
 
 class Shebang(NamedTuple):
-    """flags: those of the line, or None if a script has no such line. code: the script without the line. The line end
-    stays, so that the lines of the code keep their numbers."""
+    """A script or library, split at its `#!` line.
+
+    flags: those of the line, or None if a script has no such line. code: the script without the line. The line end
+    stays, so that the lines of the code keep their numbers.
+    """
 
     flags: frozenset[str] | None
     code: bytes

@@ -1,7 +1,5 @@
 """The keys that a script reads without declaring them. WITHREADS collects them for client-side caching."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

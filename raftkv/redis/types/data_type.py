@@ -1,7 +1,5 @@
 """The record of a data type. Each folder here has one, in its `record.py`. CONTRIBUTING.md has the recipe."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -11,13 +11,12 @@ A drawn member depends only on the members and on the given random generator. It
 index, which differs between members of the cluster. This is necessary because a script may store what it draws.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, MutableMapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, MutableMapping, Sequence
 from itertools import islice
 from random import Random
-from typing import Any, Final, Generic, Self, TypeVar
+from types import MappingProxyType
+from typing import Any, Final, Self
 
 from raftkv.redis.engine import tables
 from raftkv.redis.engine.key_index import INDEX_BYTES, KeyIndex
@@ -25,8 +24,6 @@ from raftkv.redis.engine.overlay import Layer, Overlay, with_frozen_view
 from raftkv.redis.engine.sizes import block_bytes
 from raftkv.redis.engine.tables import HashTable, copy_of, free_mapping_later, grown
 from raftkv.redis.engine.values import LISTED_MAX, Splittable
-
-V = TypeVar("V")
 
 LISTED_FOR_EACH: Final = 100
 """To list this many members takes as long as to draw one with the index."""
@@ -38,7 +35,7 @@ WALK_MEMBERS_MAX: Final = 512
 """In a collection up to this size, a random member is found by iteration and without the index."""
 
 
-class DictCollection(Splittable, Generic[V]):
+class DictCollection[V](Splittable):
     """A dict from the name of a member to its value.
 
     members: anybody may read it; only the methods of the derived class change it. Its order is part of the state, and
@@ -48,6 +45,9 @@ class DictCollection(Splittable, Generic[V]):
 
     __slots__ = ("_index", "is_compact", "members")
     header_pieces = 1  # the encoding
+
+    deadlines: Mapping[bytes, int] = MappingProxyType({})
+    """Member -> deadline. Only an `Expiring` collection has any."""
 
     def __init__(self, members: MutableMapping[bytes, V] | None = None, *, is_compact: bool = True) -> None:
         self.members: MutableMapping[bytes, V] = {} if members is None else grown(members)
@@ -91,6 +91,10 @@ class DictCollection(Splittable, Generic[V]):
         if self._index is not None:
             self._index.discard(name)
         return True
+
+    def persist(self, name: bytes, /) -> bool:  # noqa: ARG002
+        """Remove the deadline of a member. Return whether it had one."""
+        return False
 
     def discard_many(self, names: Sequence[bytes]) -> None:
         """Remove these members. All must be there."""

@@ -8,19 +8,15 @@ There are two forms with the same methods and the same results: `PythonOrder`, a
 on the history, so no result may depend on them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 from math import ceil
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from sortedcontainers import SortedList
 
 from raftkv import compiled
 from raftkv.redis.engine.lazy_free import free_later, free_parts_later
-
-T = TypeVar("T")
 
 Pair = tuple[float, bytes]
 """(score, name)."""
@@ -139,7 +135,7 @@ else:
             free_later(self.give_up())
 
 
-def in_slices(read: Callable[[int, int], list[T]], length: int, *, backwards: bool = False) -> Iterator[T]:
+def in_slices[T](read: Callable[[int, int], list[T]], length: int, *, backwards: bool = False) -> Iterator[T]:
     """Yield what `read` returns for the places from 0 up to `length`, without a list of everything."""
     step = -1 if backwards else 1
     for first in range(0, length, _SLICE_PAIRS)[::step]:

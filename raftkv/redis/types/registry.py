@@ -1,9 +1,7 @@
 """The data types and commands of one Redis machine. Code finds them in `Keyspace.registry`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftkv.commands.command import command_table
 from raftkv.commands.specs import Spec
@@ -15,9 +13,6 @@ from raftkv.redis.types.module.rdb import ModuleRdb, RedisForm
 from raftkv.redis.types.module.record import module_type
 from raftkv.redis.types.module.value import MODULE, is_module_type
 from raftkv.redis.used_keys import CommandKeys
-
-T = TypeVar("T")
-K = TypeVar("K")
 
 
 class ActiveDeclarations(NamedTuple):
@@ -32,7 +27,8 @@ _NO_DECLARATIONS: Final = ActiveDeclarations({}, {}, {})
 
 
 class Registry:
-    """It never changes, so machines may share one, and tables that are derived from it may be cached.
+    """An immutable table of types and commands. Machines may share one, and tables that are derived from it may be
+    cached.
 
     general: the commands that belong to no data type. Raises TypeError if two types claim the same thing.
     loaded: the newest commands of all extensions, active or not. Clients' commands are routed by them.
@@ -88,7 +84,7 @@ class Registry:
         raise StorageCorrupt(f"the snapshot holds a {name!r}, which this version of raftkv does not know")
 
 
-def _unique(what: str, pairs: Iterable[tuple[K, T]]) -> dict[K, T]:
+def _unique[K, T](what: str, pairs: Iterable[tuple[K, T]]) -> dict[K, T]:
     found: dict[K, T] = {}
     for key, value in pairs:
         if found.setdefault(key, value) != value:

@@ -7,8 +7,6 @@ The check precedes everything that an entry causes: replies, effects and snapsho
 one that was acknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from typing import Final

@@ -1,11 +1,12 @@
-"""Any member serves any client: commands travel to the leader over the link between members.
+"""Sends a follower's commands to the leader, and finds out what has become of them.
 
-`router.py` decides which requests go there.
+A client may send INCR to any member, but only the leader can put it into the log. So commands travel over the link
+between members, and must not run twice if the leader fails meanwhile. `router.py` decides which requests are forwarded.
 
 `Forwarder` sends everything that has gathered in a turn as one Forward, and keeps the requests under its number. The
 leader treats a Forward like the commands of a client.
 
-**Writes.** The entry names the Forward (`machine.interface.Origin`). This member applies every entry. So it has the
+**Writes.** The entry names the Forward (`machine.batch.Origin`). This member applies every entry. So it has the
 replies for its clients when it applies this one, whoever leads by then::
 
     client      this member                        leader
@@ -18,12 +19,13 @@ replies for its clients when it applies this one, whoever leads by then::
 
 With follower commit, this member does not wait for the last two messages (`raft/follower_commit.py`). If the leader
 dies, the next one syncs with this member. Writes that no entry names by then were certainly not executed, and are sent
-again (`leader_sync.py`). So the clients of a member that lives notice nothing but a pause.
+again (`leader_sync.py`). So the clients of a surviving member notice nothing but a pause.
 
-**Replies of the leader.** The leader answers questions for the read index, and commands of operators. It also answers
+**Replies of the leader.** The leader answers read index requests, and commands of operators. It also answers
 other commands if this member is behind, or its disk is full or stalled; and writes if the machine has effects, because
 a reply may wait for them. Unasked, it answers a write whose entry this member may not get in time
-(`parts/lagging.py`).
+(`parts/lagging.py`). A reply that precedes its entry is *early*: this member has not invalidated its clients' caches
+yet. The entry usually arrives together with such a reply, so the reply waits until the end of the turn.
 
 The outcome of a write is unknown if no majority answers in time, or if a snapshot has taken the place of the entry.
 
@@ -34,8 +36,6 @@ sent again: a refusal of the second attempt would deny the first.
 A read without commands asks for the leader's *read index*. Its one reply is an index at or above everything that was
 committed before the request. Only a `ReadIndexRequest` may skip the read round, and get an uncommitted index.
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
@@ -48,7 +48,7 @@ from raftkv.commands.failures import CHANGE_UNKNOWN, OUTCOME_UNKNOWN, OVERLOADED
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Reply
 from raftkv.errors import ProtocolError
-from raftkv.machine.interface import Origin
+from raftkv.machine.batch import Origin
 from raftkv.replica.abandoned import SHED_AFTER_MS, is_abandoned, shed
 from raftkv.replica.deferral import continued
 from raftkv.replica.outbound import Outbound
@@ -68,15 +68,17 @@ SHORT_WEIGHT_MAX: Final = 64 * 1024
 """A request of more weight goes to the leader in another message than short ones."""
 
 _CHANGES: Final = (b"raft.node", b"raft.transfer_leader", b"raft.upgrade")
-"""The other commands of kind ADMIN only ask."""
+"""The ADMIN commands that change something, and so are not repeated after an unknown outcome. The others are
+queries."""
 
 
 class _Forwarded(msgspec.Struct, eq=False):
     """Requests that are on their way to the leader.
 
     leader_sync: the leader sync that they follow.
-    is_certain: whether they were certainly not executed if no entry names them that is applied here.
+    is_certain: whether the absence of an applied entry that names them proves that they were not executed.
     is_abandoned: whether the leader was told that all their clients have left.
+    counts_at_leader: whether the leader answers these writes, and so has them in its statistics.
     known: the replies, once the entry is applied and while the leader has not answered yet.
     replies: what the leader has answered so far.
     """
@@ -88,6 +90,7 @@ class _Forwarded(msgspec.Struct, eq=False):
     since_ms: int
     is_certain: bool = True
     is_abandoned: bool = False
+    counts_at_leader: bool = False
     known: list[Reply] | None = None
     replies: list[bytes] = []
 
@@ -101,7 +104,8 @@ class _Forwarded(msgspec.Struct, eq=False):
         return origin.start + len(self.message.commands) - sum(map(len, origin.refusals.values()))
 
     def end(self, error: Failure) -> None:
-        """The leader will answer no more. `error`: what the clients get if nobody knows the replies."""
+        """Stop waiting for the leader's reply, and answer the clients: with this member's own replies if it has them,
+        and otherwise with `error`, as an unknown outcome."""
         if self.known is not None:
             answer(self.requests, self.known)
         else:
@@ -134,14 +138,20 @@ class Forwarder:
     ) -> None:
         """`named`: see `ReplicaContext.named`. `is_foreign`: the leader is that of another group."""
         self.incarnation = chance.getrandbits(63)
-        """A member that restarts applies old entries again. It must not take the writes of its former incarnation for
-        new ones with the same number."""
+        """A random ID of this run of the member. A member that restarts applies old entries again. It must not take the
+        writes of its former incarnation for new ones with the same number."""
 
-        self.look_for_undos: Callable[[Request, list[bytes], int], None] = lambda _request, _replies, _sent_ms: None
-        """See `UndoLimits.on_encoded`."""
+        self.early: list[_Forwarded] = []
+        """The writes whose early replies wait for `answer_early`."""
+
+        self.early_index = 0
+        """Until this index is applied, clients may have replies to writes that this member has not applied."""
 
         self._named = named
+        self._is_foreign = is_foreign
         self.in_flight: dict[int, _Forwarded] = {}
+        """`Forward.request_id` -> the requests of that message, until their outcome is known."""
+
         self._last_id = chance.getrandbits(62) if is_foreign else 0  # outcomes outlive an incarnation, too
 
     def forward(
@@ -157,13 +167,16 @@ class Forwarder:
         received: int = 0,
         sync_us: int = 0,
     ) -> list[Forward]:
-        """The messages that carry `requests` to the leader: one for each kind and RESP version. There are more if one
-        would weigh more than `weight_max`. Requests for raftkv's own state go apart, and so do questions for the read
-        index. Long requests go apart, because the leader lets short ones overtake them. Each ADMIN request goes alone,
-        because the leader may answer it much later. So does a request with `goes_alone`: a leader refuses a message as
-        a whole, and keys that are on their way must not hold up the others.
+        """Return the messages that carry `requests` to the leader, and keep the requests in `in_flight`.
 
-        `has_data`: whether this member has not lost its data. `received`, `sync_us`: see `Forward`."""
+        There is one message for each kind and RESP version, or more if one would weigh more than `weight_max`. Requests
+        for raftkv's own state go apart, and so do read index requests. Long requests go apart, because the leader lets
+        short ones overtake them. Each ADMIN request goes alone, because the leader may answer it much later. So does a
+        request with `goes_alone`: a leader refuses a message as a whole, and keys that are being moved must not hold up
+        the others.
+
+        `has_data`: whether this member has not lost its data. `received`, `sync_us`: see `Forward`.
+        """
         parts: list[list[Request]] = []
         weights: list[int] = []
         filling: dict[tuple[object, ...], int] = {}
@@ -177,7 +190,7 @@ class Forwarder:
                 bool(request.commands),
                 is_long,
             )
-            if request.goes_alone or request.share:
+            if request.goes_alone or request.slots_digest:
                 key = (len(parts),)
             at = filling.get(key)
             if at is None or weights[at] + weight > weight_max or request.kind is Kind.ADMIN:
@@ -186,6 +199,8 @@ class Forwarder:
                 weights.append(0)
             parts[at].append(request)
             weights[at] += weight
+
+        # Only writes carry the incarnation, because only they are named by an entry.
         messages, follows = [], (leader_sync.term, leader_sync.number)
         for part, weight in zip(parts, weights, strict=True):
             self._last_id += 1
@@ -193,11 +208,13 @@ class Forwarder:
             incarnation = self.incarnation if first.kind is Kind.WRITE else 0
             head = (self._last_id, int(first.kind), first.responder.resp3, *join(part), first.system, weight)
             skips = has_data and all(map(_may_skip_round, part))
-            share, is_alone = first.share, len(part) == 1 and first.clients == 1
+            slots_digest, is_alone = first.slots_digest, len(part) == 1 and first.clients == 1
             messages.append(
-                Forward(*head, incarnation, *follows, wants_replies, skips, received, share, is_alone, sync_us)
+                Forward(*head, incarnation, *follows, wants_replies, skips, received, slots_digest, is_alone, sync_us)
             )
-            self.in_flight[self._last_id] = _Forwarded(messages[-1], part, leader_id, leader_sync, now_ms)
+            self.in_flight[self._last_id] = _Forwarded(
+                messages[-1], part, leader_id, leader_sync, now_ms, counts_at_leader=wants_replies
+            )
         return messages
 
     def tell_abandoned(self, links: Outbound, leader_id: int, now_ms: int) -> None:
@@ -215,12 +232,13 @@ class Forwarder:
     # ---- entries that are applied here
 
     def named_by(self, origins: Iterable[Origin]) -> NamedForwards:
-        """The writes in an entry that clients of this member wait for."""
+        """Return this member's forwards in flight that an entry with these `origins` contains."""
         own, in_flight = self.incarnation, self.in_flight
         return [(in_flight[each.number], each) for each in origins if each.life == own and each.number in in_flight]
 
     def on_applied(self, named: NamedForwards, replies: list[Reply]) -> None:
-        """The entry with these writes is applied. `replies`: those to all its commands."""
+        """Take the replies to these forwards from `replies`, which are those of the whole entry. Answer the clients,
+        unless the leader was asked for the replies."""
         for forwarded, origin in named:
             forwarded.known = with_errors(origin.errors, replies[origin.start : forwarded.stop_in(origin)])
             if not forwarded.message.wants_replies:
@@ -232,11 +250,12 @@ class Forwarder:
             self._rely_on_leader(origin.number, forwarded)
 
     def settle(self, leader_id: int, leader_sync: LeaderSync, connected: set[int]) -> list[Request]:
-        """This member has applied the entry that the leader sync names. So the fate of all writes that follow an older
-        leader sync is certain. Returns the requests that were not executed.
+        """Resolve the requests that follow an older leader sync, and return those that were not executed. This member
+        has applied the entry that `leader_sync` names, so no later entry can contain them.
 
         Commands of operators are in no entry. A former leader that is still connected answers them itself. If it has
-        just handed over, a second RAFT.TRANSFER_LEADER would depose the new leader."""
+        just handed over, a second RAFT.TRANSFER_LEADER would depose the new leader.
+        """
         again: list[Request] = []
         for number, forwarded in list(self.in_flight.items()):
             if forwarded.message.kind == Kind.ADMIN and forwarded.leader_id in connected - {leader_id}:
@@ -250,8 +269,8 @@ class Forwarder:
         return again
 
     def on_state_replaced(self) -> None:
-        """A snapshot has taken the place of entries, and any of them may have named writes of this member. Only the
-        leader may still tell."""
+        """A snapshot has taken the place of entries, and any of them may have named writes of this member. So these
+        writes must not be sent again, and only a reply of the leader can still tell their outcome."""
         for number, forwarded in list(self.in_flight.items()):
             if forwarded.message.incarnation:
                 self._rely_on_leader(number, forwarded)
@@ -269,10 +288,12 @@ class Forwarder:
         return None if forwarded is None or forwarded.leader_id != member else forwarded
 
     def on_reply(self, sender: int, message: ForwardReply, submit: Submit) -> None:
-        """Raises ProtocolError if these cannot be the replies."""
+        """Collect the leader's replies, and answer the clients once all have arrived. Raises ProtocolError if the
+        replies do not fit the commands."""
         forwarded = self._asked(sender, message.request_id)
         if forwarded is None:
             return
+        forwarded.counts_at_leader = True
         forwarded.replies += message.replies
         replies = forwarded.replies
         expected = len(forwarded.message.commands) or 1
@@ -282,7 +303,20 @@ class Forwarder:
             return
         if not forwarded.message.commands and parse_integer(replies[0]) is None:
             raise ProtocolError(f"a read index of {replies[0][:20]!r}")
-        self._answer(self.in_flight.pop(message.request_id), submit, message.time_ms)
+
+        # An early reply waits for the end of the turn, so that its entry usually invalidates the clients' caches first.
+        del self.in_flight[message.request_id]
+        if message.index and forwarded.known is None and not self._is_foreign:
+            self.early.append(forwarded)
+            self.early_index = max(self.early_index, message.index)
+        else:
+            self._answer(forwarded, submit, message.time_ms)
+
+    def answer_early(self, submit: Submit) -> None:
+        """Pass on the early replies. This member has applied what it can in this turn."""
+        early, self.early = self.early, []
+        for forwarded in early:
+            self._answer(forwarded, submit)
 
     def on_outcome(self, number: int, start: int, replies: list[bytes], submit: Submit) -> None:
         """A member of another group tells replies from position `start` on. Several leaders may tell the same ones."""
@@ -293,22 +327,22 @@ class Forwarder:
                 self._answer(self.in_flight.pop(number), submit)
 
     def _answer(self, forwarded: _Forwarded, submit: Submit, time_ms: int = 0) -> None:
+        """Give each request its part of the leader's replies. An empty reply marks a deferred command, which is
+        submitted again."""
         start, replies = 0, forwarded.replies
-        may_have_undo = replies[-1][:1] in b"-"  # the commands after an undone one are deferred
         for request in continued(forwarded.requests, submit) if b"" in replies else forwarded.requests:
             stop = start + request.admitted
             own = replies[start:stop] if request.commands else replies
             for position, error in (request.refusals or {}).items():  # in ascending order
                 own.insert(position, encode(error, request.responder.resp3))
-            if may_have_undo:
-                self.look_for_undos(request, own, forwarded.since_ms)
             if time_ms and isinstance(request.responder, ReadIndexRequest):
                 request.responder.time_ms = time_ms
             request.responder.on_encoded(own)
             start = stop
 
     def on_refused(self, sender: int, message: ForwardRefused) -> list[Request]:
-        """Returns the requests to try again. They were certainly not executed."""
+        """Handle a refusal, and return the requests to retry, which were certainly not executed. If the leader is
+        overloaded, their clients get an error instead."""
         if self._asked(sender, message.request_id) is None:
             return []
         requests = self.in_flight.pop(message.request_id).requests
@@ -322,24 +356,26 @@ class Forwarder:
         return []
 
     def on_unknown(self, sender: int, message: ForwardUnknown) -> None:
-        """The leader of another group has given up."""
+        """The leader of another group has given up on these commands, so their outcome is unknown."""
         if self._asked(sender, message.request_id) is not None:
             self.in_flight.pop(message.request_id).end(self._named(TIMED_OUT_UNKNOWN))
 
     def on_link_down(self, peer: int) -> None:
-        """An operator's change is answered only on its link. `settle` cannot tell that the peer has restarted."""
+        """Give up the operators' changes that were sent to `peer`. They are answered only on their own link, and
+        `settle` cannot tell that the peer has restarted."""
         for number, forwarded in list(self.in_flight.items()):
             if forwarded.is_change and forwarded.leader_id == peer:
                 self.in_flight.pop(number).end(self._named(OUTCOME_UNKNOWN))
 
     def on_leader_linked(self, leader_id: int, now_ms: int) -> None:
-        """The time limit of the operators' commands that this leader has begins anew."""
+        """Restart the timeout of the operators' commands that this leader has, because they may take hours."""
         for forwarded in self.in_flight.values():
             if forwarded.message.kind == Kind.ADMIN and forwarded.leader_id == leader_id:
                 forwarded.since_ms = now_ms
 
     def give_up_older_than(self, since_ms: int) -> list[Request]:
-        """Give up what was sent before `since_ms`. Returns everything that changes nothing: it has to be sent again."""
+        """Give up the messages that were sent before `since_ms`. Writes and operators' changes end here, because they
+        may have been executed. Return the other requests, which change nothing, and have to be sent again."""
         again: list[Request] = []
         for number in [number for number, each in self.in_flight.items() if each.since_ms < since_ms]:
             forwarded = self.in_flight.pop(number)

@@ -1,4 +1,4 @@
-"""How a leader begins to work for a member, so that a change of the leader neither loses nor repeats anything.
+"""The leader sync: a message that lets a member retry its requests after a failover, without losing or repeating any.
 
 Every member asks the leader for two things: to put its clients' writes into the log (`forwarder.py`), and to keep its
 waiting clients in the queue (`parts/blocking/`). When the leader dies, the member must know what became of each
@@ -23,8 +23,6 @@ sync. If any rule is left out, the simulator finds a write or an element that is
 A member of another group applies no entry. So the leader applies it first, and tells it the outcomes
 (`sharding/outcomes.py`).
 """
-
-from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -56,17 +54,18 @@ class AppliedIndex(Protocol):
 
 
 class LeaderSyncSender(Part):
-    """The leader's end."""
+    """The leader's side: sends leader syncs, and tells whether a request follows the newest one."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        super().__init__(replica_context)
         self.forgetting: list[Callable[[int], None]] = []
-        """Each of these forgets what a member has asked for, unless it is in the log."""
+        """Callbacks that forget what a member asks for again after a leader sync, such as its writes that are not in
+        the log yet, and its blocked clients."""
 
         self._delayed: deque[tuple[int, int, Callable[[], None]]] = deque()
         """(entry, foreign member, what to do when the entry is applied)"""
 
-        self._node = group.node
+        self._node = replica_context.node
         self._term = 0
         """The term in which this member has synced with the others."""
 
@@ -78,7 +77,11 @@ class LeaderSyncSender(Part):
     def on_lead(self) -> None:
         self._term = self._node.term
         self._numbers.clear()
-        for member in (self._node.id, *sorted(self.group.links.connected), *sorted(self.group.links.foreign)):
+        for member in (
+            self._node.id,
+            *sorted(self.replica_context.links.connected),
+            *sorted(self.replica_context.links.foreign),
+        ):
             self._sync_with(member)
 
     def _still_leads(self) -> bool:
@@ -103,16 +106,18 @@ class LeaderSyncSender(Part):
 
     def _send_sync(self, member: int) -> None:
         kept_after = 0
-        if self.group.other_groups is not None and member in self.group.links.foreign:
-            kept_after = self.group.other_groups.before_leader_sync(member)
+        if self.replica_context.other_groups is not None and member in self.replica_context.links.foreign:
+            kept_after = self.replica_context.other_groups.before_leader_sync(member)
         self._last += 1
         self._numbers[member] = self._last
-        self.group.send(member, LeaderSync(self._term, self._last, self._node.log.last_index, True, kept_after))
+        self.replica_context.send(
+            member, LeaderSync(self._term, self._last, self._node.log.last_index, kept_after=kept_after)
+        )
 
     def when_known(self, member: int, then: Callable[[], None]) -> None:
         """Call `then` when `member` can find out what all entries so far do. A member of this group waits for that
         itself. A foreign one has their outcomes only when they are applied here."""
-        if member in self.group.links.foreign:
+        if member in self.replica_context.links.foreign:
             self._delayed.append((self._node.log.last_index, member, then))
             self.wake()
         else:
@@ -121,7 +126,7 @@ class LeaderSyncSender(Part):
     def poll(self) -> bool:
         if not self._still_leads():
             self._delayed.clear()
-        while self._delayed and self._delayed[0][0] <= self.group.state.applied:
+        while self._delayed and self._delayed[0][0] <= self.replica_context.state.applied:
             self._delayed.popleft()[2]()
         return bool(self._delayed)
 
@@ -139,12 +144,12 @@ class LeaderSyncSender(Part):
 
 
 class LeaderSyncReceiver(Part):
-    """The member's end."""
+    """The member's side: follows the present leader's sync, and waits until the entry that it names is applied."""
 
-    def __init__(self, group: ReplicaContext, leader: KnownLeader, index: AppliedIndex) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, leader: KnownLeader, index: AppliedIndex) -> None:
+        super().__init__(replica_context)
         self.settling: list[Callable[[], None]] = []
-        """Each of these is called when the fate of all requests that follow older leader syncs is certain."""
+        """Callbacks for the moment when the fate of all requests that follow older leader syncs is certain."""
 
         self._leader = leader
         self._index = index
@@ -153,7 +158,7 @@ class LeaderSyncReceiver(Part):
         """Member -> its newest leader sync, which may arrive before this member knows that its sender leads."""
 
         self.leader_sync = NOBODY
-        """The leader sync that counts, and its leader."""
+        """The leader sync that new requests name. `leader_id` is its sender."""
 
         self.leader_id = 0
         self.is_settled = True
@@ -181,12 +186,12 @@ class LeaderSyncReceiver(Part):
         if leader_sync is None or leader_sync is self.leader_sync or leader_sync.term != self._leader.term:
             return
         self.leader_id, self.leader_sync, self.is_settled = leader_id, leader_sync, False
-        self._awaited.clear()  # the new leader sync settles all that
+        self._awaited.clear()  # the new leader sync settles those requests, too
         self.after(leader_sync.index, self._on_settled)
 
     def after(self, index: int, then: Callable[[], None]) -> None:
-        """The leader has forgotten requests, and only entries up to `index` may still name them. Call `then` when this
-        entry is applied, unless another leader sync comes first."""
+        """Call `then` when entry `index` is applied, unless another leader sync comes first. The leader has forgotten
+        requests, and only entries up to `index` may still name them."""
         self._awaited.append((index, then))
         self.wake()
         self.on_restored()
@@ -199,6 +204,7 @@ class LeaderSyncReceiver(Part):
             self.on_restored()
 
     def on_restored(self) -> None:
+        """Run the callbacks of `after` whose entry is applied."""
         while self._awaited and self._index.applied >= self._awaited[0][0]:
             self._awaited.popleft()[1]()
 

@@ -1,11 +1,9 @@
-"""The leader's end of `forwarder.py`: it takes in forwarded commands like those of a client."""
-
-from __future__ import annotations
+"""The leader's side of `forwarder.py`: checks each `Forward`, and submits its commands like those of a client."""
 
 from raftkv.commands.command import KINDS, Kind
 from raftkv.errors import ProtocolError
+from raftkv.machine.batch import StreamPosition
 from raftkv.machine.envelope import ENVELOPE_NAMES
-from raftkv.machine.interface import StreamPosition
 from raftkv.raft.state import Role
 from raftkv.replica.announcer import Announcer
 from raftkv.replica.forwarding.leader_sync import LeaderSyncSender
@@ -26,14 +24,14 @@ def is_sent_again(request: Request, member: int) -> bool:
 class ForwardReceiver(Part):
     def __init__(
         self,
-        group: ReplicaContext,
+        replica_context: ReplicaContext,
         sync_sender: LeaderSyncSender,
         users: UserChanges,
         reads: LeaderReads,
         announcer: Announcer,
         submit: Submit,
     ) -> None:
-        super().__init__(group)
+        super().__init__(replica_context)
         sync_sender.forgetting.append(self._forget)
         self._sync_sender = sync_sender
         self._users = users
@@ -41,7 +39,7 @@ class ForwardReceiver(Part):
         self._announcer = announcer
         self._submit = submit
         self._published_before: dict[int, StreamPosition] = {}
-        """Member -> what it has told about its next `Forward`."""
+        """Member -> the position in its Pub/Sub messages that its next `Forward` follows (`message_order.py`)."""
 
     def messages(self) -> Handlers:
         return {Forward: self._on_forward, MessagesBeforeForward: self._on_messages_before}
@@ -50,22 +48,26 @@ class ForwardReceiver(Part):
         self._published_before[origin] = origin, message.instance, message.count
 
     def _forget(self, member: int) -> None:
-        self.group.pending.writes.forget(lambda request: is_sent_again(request, member))
+        self.replica_context.pending.writes.forget(lambda request: is_sent_again(request, member))
 
     def _on_forward(self, origin: int, message: Forward) -> None:
-        node, links = self.group.node, self.group.links
+        node, links = self.replica_context.node, self.replica_context.links
         if message.kind not in (Kind.WRITE, Kind.READ, Kind.ADMIN):
             raise ProtocolError(f"forwarded commands of kind {message.kind}")
         if message.databases and not 0 <= min(message.databases) <= max(message.databases) < len(message.commands):
-            # Together with those of others, this would be the database of another client's command.
+            # Requests are joined into one batch, so this position would set the database of another client's command.
             raise ProtocolError(f"{len(message.commands)} forwarded commands, and databases for others")
-        if self.group.owner_check is not None and not all(message.commands):
+        if self.replica_context.owner_check is not None and not all(message.commands):
             raise ProtocolError("a forwarded command without a name")
+
+        # Ignore writes that do not follow this leader's newest leader sync. Their sender will repeat them, so they
+        # would otherwise run twice.
         if message.incarnation and not self._sync_sender.has_synced(origin, message.term, message.leader_sync):
-            return  # its sender sends them again when it has followed the newest leader sync
+            return
         if node.role is not Role.LEADER:
             links.send(origin, ForwardRefused(message.request_id, node.leader_id))
         elif message.commands and self._users.known.get(origin, 0) < self._users.index:
+            # The sender has checked its clients' permissions, and may have used an outdated ACL.
             links.send(origin, ForwardRefused(message.request_id, node.id, self._users.index))
         elif origin in links.foreign:
             self._take(origin, message, *self._estimate(message))
@@ -73,15 +75,16 @@ class ForwardReceiver(Part):
             node.on_asked(origin)
             self._announcer.on_forward(origin, message.sync_us)
             if not message.commands and confirms_leader(node, origin, message):
+                # The sender and this leader are a quorum, so the read index needs no round.
                 index, time_ms = self._reads.without_round()
                 links.send(origin, ForwardReply(message.request_id, [b"%d" % index], time_ms=time_ms))
             else:
                 self._take(origin, message, message.commands, message.weight)
 
     def _estimate(self, message: Forward) -> tuple[list[list[bytes]], int]:
-        """A foreign member lacks the data to tell how long commands take. Return those to execute now, and their
-        weight. The reads of one round share a limit of work, so those beyond it are deferred."""
-        state, check, weight = self.group.state, self.group.owner_check, message.weight
+        """Return the commands of a foreign member to execute now, and their weight. That member lacks the data to tell
+        how long they take. The reads of one round share a limit of work, so those beyond it are deferred."""
+        state, check, weight = self.replica_context.state, self.replica_context.owner_check, message.weight
         assert check is not None
         names = names_of(message.commands)
         may_be_long = any(name in ENVELOPE_NAMES or name in state.machine.long_commands for name in names)
@@ -102,12 +105,12 @@ class ForwardReceiver(Part):
     def _take(self, origin: int, message: Forward, commands: list[list[bytes]], weight: int) -> None:
         size_bytes, cost = split_weight(weight, sum(map(len, map(b"".join, commands))))
         databases = message.databases if commands is message.commands else between(0, len(commands), message.databases)
-        responder = RemoteResponder(self.group, origin, message)
+        responder = RemoteResponder(self.replica_context, origin, message)
         if origin in self._published_before:
             responder.published_before = self._published_before.pop(origin)
         request = Request(
             KINDS[message.kind], commands, databases, size_bytes, responder, INTERNAL, message.system, cost=cost
         )
         if message.share:
-            request.route = Route(share=message.share)
+            request.route = Route(slots_digest=message.share)
         self._submit(request)

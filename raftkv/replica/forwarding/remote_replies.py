@@ -1,20 +1,18 @@
 """Replies that the leader sends to another member: to commands of operators, and to commands of a member that cannot
 tell the replies itself (`forwarder.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
 from raftkv.commands.failures import REPLY_TOO_LARGE, Failure, Reason
 from raftkv.commands.replies import Error, Reply
-from raftkv.machine.interface import DEFERRED, ForeignOrigin, Origin, StreamPosition
+from raftkv.machine.batch import ForeignOrigin, Origin, StreamPosition
+from raftkv.machine.interface import DEFERRED
 from raftkv.raft.node import Node
 from raftkv.replica.part import ReplicaContext
 from raftkv.replica.system.stored_replies import is_longer
 from raftkv.wire.peer import (
-    MESSAGE_STREAMS_SINCE,
     Forward,
     ForwardRefused,
     ForwardReply,
@@ -27,7 +25,7 @@ _REPLY_OVERHEAD_BYTES: Final = 8
 
 
 class RemoteResponder:
-    """The responder of one `Forward`. `member`: its sender."""
+    """The leader's responder for one `Forward`, which sends the result back to `member`."""
 
     remote = True
     readonly = False
@@ -35,29 +33,35 @@ class RemoteResponder:
     """Whether the forwarding member has reported that all clients of the `Forward` have left."""
 
     published_before: StreamPosition | None = None
-    """See `MessagesBeforeForward`."""
+    """The position in the sender's Pub/Sub messages that these writes follow (`MessagesBeforeForward`)."""
 
     _proposed_after = 0
     """The last entry that was applied when these writes entered the log. 0: they have not."""
 
-    def __init__(self, group: ReplicaContext, member: int, forward: Forward) -> None:
+    def __init__(self, replica_context: ReplicaContext, member: int, forward: Forward) -> None:
         self.member = member
         self.forward = forward
         self.resp3 = forward.resp3
-        self.is_foreign = member in group.links.foreign
+        self.is_foreign = member in replica_context.links.foreign
         self.needs_replies = True
         """Whether to send the replies. False once an entry names these writes, and their sender finds the replies
         itself."""
 
-        self._group = group
+        self._replica_context = replica_context
         # The reply may leave only on the link that brought the commands. A restarted member counts its requests from 1
         # again, and would take an old reply for the answer to another client.
-        self._send = partial(group.links.send_on, member, group.links.number_of(member))
+        self._send = partial(replica_context.links.send_on, member, replica_context.links.number_of(member))
 
     def name(self, start: int, stop: int, refusals: Mapping[int, Error]) -> Origin:
-        """Name these writes for an entry that has them from position `start` to before `stop`."""
-        self.needs_replies = self.forward.wants_replies or not (self.is_foreign or self._group.keeps_up(self.member))
-        self._proposed_after = self._group.state.applied
+        """Return the `Origin` of these writes, for an entry that has them from position `start` to before `stop`. Also
+        decide whether the leader sends the replies: unasked, it does so if the sender may not get the entry in time."""
+        self.needs_replies = self.forward.wants_replies or not (
+            self.is_foreign or self._replica_context.keeps_up(self.member)
+        )
+        if self.needs_replies and not self.forward.wants_replies:
+            # This empty reply precedes the entry. Without it, both members would count the writes in their statistics.
+            self._send(ForwardReply(self.forward.request_id, [], more=True))
+        self._proposed_after = self._replica_context.state.applied
         positions: dict[str, list[int]] = {}
         for position, error in refusals.items():
             positions.setdefault(error.text, []).append(position)
@@ -65,33 +69,35 @@ class RemoteResponder:
         return Origin(self.forward.incarnation, self.forward.request_id, start, positions, foreign)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
-        if not self.forward.commands:  # a question for the read index, which is applied by now
-            self.on_encoded([b"%d" % self._group.state.applied])
+        if not self.forward.commands:  # a read index request, whose index is applied by now
+            self.on_encoded([b"%d" % self._replica_context.state.applied])
         elif self.needs_replies:
             deferred = [b""] * (len(self.forward.commands) - (stop - start))  # see `ForwardReceiver._estimate`
-            bytes_max = self._group.settings.message_bytes_max
+            bytes_max = self._replica_context.settings.message_bytes_max
             self.on_encoded(encoded_for_member(replies[start:stop], self.resp3, bytes_max) + deferred)
 
     def on_encoded(self, replies: Sequence[bytes]) -> None:
-        group, order = self._group, self._group.links.message_order
-        index = group.state.applied if order.has_notifications else order.last_entry
-        has_published = 0 < self._proposed_after < index and not self.is_foreign
-        if has_published and group.links.protocols[self.member] >= MESSAGE_STREAMS_SINCE:
+        replica_context, order = self._replica_context, self._replica_context.links.message_order
+        index = replica_context.state.applied if order.has_notifications else order.last_entry
+        if 0 < self._proposed_after < index and not self.is_foreign:
             self._send(MessagesBeforeReply(index))
-        *parts, last = in_parts(replies, self._group.settings.message_bytes_max)
+        *parts, last = in_parts(replies, self._replica_context.settings.message_bytes_max)
         for part in parts:
             self._send(ForwardReply(self.forward.request_id, part, more=True))
-        self._send(ForwardReply(self.forward.request_id, last))
+        is_in_log = self._proposed_after > 0
+        self._send(ForwardReply(self.forward.request_id, last, index=replica_context.state.applied if is_in_log else 0))
 
     def on_redirect(self, leader_id: int) -> None:
         self._send(ForwardRefused(self.forward.request_id, leader_id))
 
     def on_not_done(self, error: Failure) -> None:
         is_overloaded = error.reason is Reason.OVERLOADED
-        self._send(ForwardRefused(self.forward.request_id, self._group.node.leader_id, is_overloaded=is_overloaded))
+        self._send(
+            ForwardRefused(self.forward.request_id, self._replica_context.node.leader_id, is_overloaded=is_overloaded)
+        )
 
     def on_unknown(self, error: Failure) -> None:
-        """A member of this group has a time limit of its own."""
+        """Tell only a foreign member. A member of this group has a timeout of its own."""
         if self.is_foreign:
             self._send(ForwardUnknown(self.forward.request_id, error.text))
 

@@ -10,8 +10,6 @@ as long as the load lasts, and as a leader it would answer nobody until it has a
 The last two steps count only entries that the leader has applied, because a long script delays all members alike.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 
@@ -34,29 +32,29 @@ backlog between two limits would neither get jobs nor move."""
 class _Unapplied:
     """Log indexes that this member has not reached, each with the time since which it is known."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        self._group = group
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        self._replica_context = replica_context
         self._indexes: deque[tuple[int, int]] = deque()
 
     def add(self, index: int) -> None:
         if not self._indexes or index > self._indexes[-1][0]:
-            self._indexes.append((index, self._group.node.now_ms))
+            self._indexes.append((index, self._replica_context.node.now_ms))
 
     def age_ms(self) -> int:
         """Forget those that are applied, and return the age of the oldest other one."""
-        while self._indexes and self._indexes[0][0] <= self._group.state.applied:
+        while self._indexes and self._indexes[0][0] <= self._replica_context.state.applied:
             self._indexes.popleft()
-        return self._group.node.now_ms - self._indexes[0][1] if self._indexes else 0
+        return self._replica_context.node.now_ms - self._indexes[0][1] if self._indexes else 0
 
 
 class ApplyBacklog(Part):
-    def __init__(self, group: ReplicaContext, health: HealthExchange, snapshots: Snapshots) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, health: HealthExchange, snapshots: Snapshots) -> None:
+        super().__init__(replica_context)
         self._health = health
         self._receiver = snapshots.receiver
-        self._committed = _Unapplied(group)
-        self._applied_by_leader = _Unapplied(group)
-        self._behind = Stall(lambda: 0 if group.node.is_behind else None)
+        self._committed = _Unapplied(replica_context)
+        self._applied_by_leader = _Unapplied(replica_context)
+        self._behind = Stall(lambda: 0 if replica_context.node.is_behind else None)
         self._starving = Stall(lambda: 0 if self._is_slow_follower else None)
         self._catching_up_until_ms = 0
         self._was_restored = False
@@ -77,26 +75,30 @@ class ApplyBacklog(Part):
     @property
     def _is_slow_follower(self) -> bool:
         """The replay at a start does not count: it ends by itself, and all members may be in one."""
-        node, has_replayed = self.group.node, self.group.state.applied >= self.group.stored_index
+        node, has_replayed = (
+            self.replica_context.node,
+            self.replica_context.state.applied >= self.replica_context.stored_index,
+        )
         return node.is_behind and has_replayed and node.leader_id != node.id
 
     def on_restored(self) -> None:
-        self.group.is_catching_up = self._was_restored = True  # only the next tick knows how long that has taken
+        # Only the next tick knows how long that has taken.
+        self.replica_context.is_catching_up = self._was_restored = True
 
     def on_tick(self, tick: Tick) -> None:
-        group = self.group
-        self._committed.add(group.node.log.commit)
+        replica_context = self.replica_context
+        self._committed.add(replica_context.node.log.commit)
         if self.age_ms >= CATCHING_UP_MS or self._was_restored or self._receiver.reception is not None:
             self._was_restored, self._catching_up_until_ms = False, tick.now_ms + CAUTION_MS
-        group.is_catching_up = tick.now_ms < self._catching_up_until_ms
+        replica_context.is_catching_up = tick.now_ms < self._catching_up_until_ms
         self._compare_with_leader()
         self._behind.on_tick(tick.now_ms)
         self._starving.on_tick(tick.now_ms)
-        if group.node.is_behind and group.node.leads_and_is_ready:
+        if replica_context.node.is_behind and replica_context.node.leads_and_is_ready:
             self._hand_over()
 
     def _compare_with_leader(self) -> None:
-        node = self.group.node
+        node = self.replica_context.node
         if node.leader_id is not None and node.leader_id != node.id:
             commit = node.log.commit
             self._applied_by_leader.add(min(commit, self._health.applied.get(node.leader_id, commit)))
@@ -108,16 +110,16 @@ class ApplyBacklog(Part):
     def _hand_over(self) -> None:
         """This member was elected although it is behind, perhaps for the only complete log. As soon as another voter
         has that log, it can serve earlier."""
-        node = self.group.node
+        node = self.replica_context.node
         if node.was_appointed or node.transferring is not None:
             return
         able = [
             peer
             for peer in node.voter_peers
-            if peer in self.group.links.connected
+            if peer in self.replica_context.links.connected
             and peer not in node.behind
             and node.progress[peer].match == node.log.last_index
-            and self._health.applied.get(peer, 0) > self.group.state.applied
+            and self._health.applied.get(peer, 0) > self.replica_context.state.applied
         ]
         if able:
             node.transfer_leadership(node.best_successor(able))

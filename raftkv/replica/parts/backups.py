@@ -8,8 +8,6 @@ All members keep the entries that the archive does not have yet, so each of them
 not keep them without limit (`snapshots/log_length.py`): the cluster goes on if the archive is gone.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final
@@ -34,8 +32,8 @@ NOBODY: Final = "no member with a backup.directory answers"
 
 
 class Backups(Part):
-    def __init__(self, group: ReplicaContext, snapshots: Snapshots) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, snapshots: Snapshots) -> None:
+        super().__init__(replica_context)
         self.plan = BackupPlan()
         self.has_room = True
         """Whether this member's disk has room for entries that only the archive needs."""
@@ -50,26 +48,26 @@ class Backups(Part):
 
     @property
     def status(self) -> BackupPlan | None:
-        """None: no member has a `backup.directory`."""
+        """Return the plan for the archive, or None if no member has a `backup.directory`."""
         return self.plan if self._offers else None
 
     def offer(self, offer: BackupOffer) -> None:
         """This member can write the archive, or tells why not."""
-        self._on_offer(self.group.node.id, offer)
+        self._on_offer(self.replica_context.node.id, offer)
         self._keep_entries()
 
     def messages(self) -> Handlers:
         return {BackupOffer: self._on_offer, BackupPlan: self._on_plan}
 
     def _on_offer(self, sender: int, offer: BackupOffer) -> None:
-        self._offers[sender] = offer, self.group.node.now_ms
+        self._offers[sender] = offer, self.replica_context.node.now_ms
 
     def _on_plan(self, sender: int, plan: BackupPlan) -> None:
-        node = self.group.node
+        node = self.replica_context.node
         if sender == node.leader_id:
             before, self.plan = self.plan, plan
             if before.member != node.id == plan.member:
-                self.group.events.append(ChosenForBackups())
+                self.replica_context.events.append(ChosenForBackups())
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self.plan = msgspec.structs.replace(self.plan, commit=0)  # the next leader may be much further
@@ -77,8 +75,8 @@ class Backups(Part):
     def on_link(self, peer: int, *, is_up: bool) -> None:
         if is_up:
             self._offers.pop(peer, None)  # it may have other settings after a restart
-            if own := self._offers.get(self.group.node.id):
-                self.group.links.send(peer, own[0])
+            if own := self._offers.get(self.replica_context.node.id):
+                self.replica_context.links.send(peer, own[0])
 
     def on_lead(self) -> None:
         self._look()
@@ -88,7 +86,7 @@ class Backups(Part):
             self._look()
 
     def _look(self) -> None:
-        node = self.group.node
+        node = self.replica_context.node
         self._due_ms = node.now_ms + INTERVAL_MS
         for removed in self._offers.keys() - {node.id, *node.members}:
             del self._offers[removed]
@@ -97,42 +95,43 @@ class Backups(Part):
             return
         self._commits.append(node.log.commit)
         told: list[BackupOffer | BackupPlan] = [self._offers[node.id][0]] if node.id in self._offers else []
-        if self.group.may_propose:
+        if self.replica_context.may_propose:
             self._on_plan(node.id, self._new_plan())
             told.append(self.plan)
-        for peer in sorted(self.group.links.connected):
+        for peer in sorted(self.replica_context.links.connected):
             for message in told:
-                self.group.links.send(peer, message)
+                self.replica_context.links.send(peer, message)
 
     def _new_plan(self) -> BackupPlan:
-        node, plan, now_ms = self.group.node, self.plan, self.group.state.present_ms
+        node, plan, now_ms = self.replica_context.node, self.plan, self.replica_context.state.present_ms
         offers = {
             member: offer
             for member, (offer, heard_ms) in self._offers.items()
-            if member == node.id or (member in self.group.links.connected and heard_ms > node.now_ms - SILENT_MS)
+            if member == node.id
+            or (member in self.replica_context.links.connected and heard_ms > node.now_ms - SILENT_MS)
         }
         if not offers:
             return msgspec.structs.replace(plan, member=0, problem=NOBODY)
         member = min(offers, key=lambda each: self._drawbacks(each, offers[each]))
         offer = offers[member]
         needed = node.commit_bound
-        if self.group.named_group:  # another group may build on an entry that is still on its way
-            needed, now_ms = node.log.last_index, self.group.moments.end_millisecond(now_ms)
+        if self.replica_context.named_group:  # another group may build on an entry that is still on its way
+            needed, now_ms = node.log.last_index, self.replica_context.moments.end_millisecond(now_ms)
         has_all = offer.index >= needed and not offer.problem
         safe_ms = now_ms if has_all else min(now_ms, max(plan.safe_ms, offer.date_ms))
         return BackupPlan(member, max(plan.index, offer.index), safe_ms, offer.problem, node.commit_bound)
 
     def _drawbacks(self, member: int, offer: BackupOffer) -> tuple[int, ...]:
         """What speaks against a member, the worst first. So the leader writes only if nobody else can."""
-        node = self.group.node
+        node = self.replica_context.node
         progress = node.progress.get(member)
         is_behind = progress is not None and progress.match < self._commits[0]
         return not offer.is_able, is_behind, member == node.id, member != self.plan.member, member
 
     def _keep_entries(self) -> None:
         """Tell `Snapshots` which entries have to stay in the log."""
-        if self.group.node.id not in self._offers or not self.has_room:
+        if self.replica_context.node.id not in self._offers or not self.has_room:
             self._snapshots.kept_from = None
             return
-        may_stay = self._kept.first_within(self._snapshots.limits.for_archive, self.group.state.extent)
+        may_stay = self._kept.first_within(self._snapshots.limits.for_archive, self.replica_context.state.extent)
         self._snapshots.kept_from = max(self.plan.index + 1, may_stay)

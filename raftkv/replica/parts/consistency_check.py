@@ -22,8 +22,6 @@ A low-level machine need not have change digests, and its reads can change its s
 members regularly, without being asked.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Final
@@ -42,7 +40,6 @@ from raftkv.replica.part import Applied, Handlers, Part, ReplicaContext, Tick
 from raftkv.replica.proposer import Proposer
 from raftkv.replica.request import Request
 from raftkv.replica.snapshots.manager import Snapshots
-from raftkv.replica.system.formats import FORMAT_0_17
 from raftkv.replica.system.machine import MARK, SystemMachine
 from raftkv.wire.peer import StateDigest
 
@@ -75,7 +72,7 @@ class StateHasher:
         self.mark: tuple[int, int] | None = None
         """The mark (term, index) whose state is being hashed."""
 
-        self._parts: Generator[int, None, None]
+        self._parts: Generator[int]
         self._sum = 0
         self._version = ""
         self._parts_left = 0
@@ -99,7 +96,7 @@ class StateHasher:
         self._version = digest_version(self._system_machine)
         return self.step()
 
-    def _both(self) -> Generator[int, None, None]:
+    def _both(self) -> Generator[int]:
         states = (self._system_machine.digests(), self.machine.digests())
         try:
             yield sum(next(parts, 0) for parts in states)  # both begin now
@@ -117,7 +114,7 @@ class StateHasher:
         self._parts_left -= 1
         try:
             part = next(self._parts, None)
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
             self._report("digests", error)
@@ -223,14 +220,14 @@ class ConsistencyCheck:
 
 
 class ConsistencyChecker(Part):
-    def __init__(self, group: ReplicaContext, proposer: Proposer, snapshots: Snapshots) -> None:
-        super().__init__(group)
-        node, state, settings = group.node, group.state, group.settings
-        self.hasher = StateHasher(state.system_machine, state.machine, group.report)
+    def __init__(self, replica_context: ReplicaContext, proposer: Proposer, snapshots: Snapshots) -> None:
+        super().__init__(replica_context)
+        node, state, settings = replica_context.node, replica_context.state, replica_context.settings
+        self.hasher = StateHasher(state.system_machine, state.machine, replica_context.report)
         self.check = ConsistencyCheck(
-            node.id, settings.verify_interval_ms, settings.verify_patience_ms, group.events.append
+            node.id, settings.verify_interval_ms, settings.verify_patience_ms, replica_context.events.append
         )
-        self.majority = MajorityCheck(node.id, self._is_quorum, group.events.append)
+        self.majority = MajorityCheck(node.id, self._is_quorum, replica_context.events.append)
         self._proposer = proposer
         self._snapshots = snapshots
         self._chain = 0
@@ -253,19 +250,19 @@ class ConsistencyChecker(Part):
 
     def poll(self) -> bool:
         """On the leader: begin a consistency check when it is time, and end one when all have answered."""
-        group, node, check = self.group, self.group.node, self.check
-        if group.may_propose:
+        replica_context, node, check = self.replica_context, self.replica_context.node, self.check
+        if replica_context.may_propose:
             if (check.wants_to_begin(node.now_ms) or self._is_routine_due()) and not self._snapshots.is_taking:
                 index = self._proposer.propose_system([[MARK]])
-                check.begin(node.term, index, {*node.members}, group.links.connected, node.now_ms)
-            check.settle(node.term, node.now_ms, group.state.time.date_ms, self._is_quorum)
+                check.begin(node.term, index, {*node.members}, replica_context.links.connected, node.now_ms)
+            check.settle(node.term, node.now_ms, replica_context.state.time.date_ms, self._is_quorum)
         return bool(self.hasher.mark or check.mark or check.requests)
 
     def _is_routine_due(self) -> bool:
-        group, node, (index, since_ms) = self.group, self.group.node, self._marked
-        if not _has_routine_checks(group.state.system_machine) or group.settings.verify_interval_ms:
+        replica_context, node, (index, since_ms) = self.replica_context, self.replica_context.node, self._marked
+        if not replica_context.state.system_machine.is_low_level or replica_context.settings.verify_interval_ms:
             return False
-        least_ms = ROUTINE_INTERVAL_MS if group.state.applied > index else ROUTINE_IDLE_INTERVAL_MS
+        least_ms = ROUTINE_INTERVAL_MS if replica_context.state.applied > index else ROUTINE_IDLE_INTERVAL_MS
         is_due = node.now_ms - since_ms >= max(least_ms, ROUTINE_FACTOR * self.check.took_ms)
         return is_due and self.check.mark is None and len(node.members) > 1
 
@@ -279,16 +276,19 @@ class ConsistencyChecker(Part):
             self.check.on_gone(peer)
 
     def on_role(self, entered: Sequence[Role]) -> None:
-        if self.group.node.role is not Role.LEADER:
+        if self.replica_context.node.role is not Role.LEADER:
             self.check.on_not_leading()
 
     def on_applied(self, applied: Applied) -> None:
         """Compare the states at a mark. Nobody waits for a mark of an earlier term, or for one that this member had at
         its start already."""
-        group, term, index = self.group, applied.context.term, applied.context.index
-        is_marked, group.state.system_machine.is_marked = group.state.system_machine.is_marked, False
-        if is_marked and term == group.node.term and index > group.stored_index:
-            self._chain, self._marked = group.state.changes.value, (index, group.node.now_ms)
+        replica_context, term, index = self.replica_context, applied.context.term, applied.context.index
+        is_marked, replica_context.state.system_machine.is_marked = (
+            replica_context.state.system_machine.is_marked,
+            False,
+        )
+        if is_marked and term == replica_context.node.term and index > replica_context.stored_index:
+            self._chain, self._marked = replica_context.state.changes.value, (index, replica_context.node.now_ms)
             self.wake()
             self._tell(self.hasher.begin(term, index) if self._snapshots.make_way() else StateDigest(term, index, b""))
 
@@ -297,19 +297,19 @@ class ConsistencyChecker(Part):
         self._snapshots.end_other_walk = self._abandon if self.hasher.mark else None
         if digest is not None:
             digest = msgspec.structs.replace(digest, chain=self._chain)
-            for member in (self.group.node.id, *self.group.links.connected):
-                self.group.send(member, digest)
+            for member in (self.replica_context.node.id, *self.replica_context.links.connected):
+                self.replica_context.send(member, digest)
 
     def _abandon(self) -> None:
         self._tell(self.hasher.abandon())
 
     def _on_digest(self, member: int, digest: StateDigest) -> None:
-        is_comparable = digest.version == digest_version(self.group.state.system_machine)
+        is_comparable = digest.version == digest_version(self.replica_context.state.system_machine)
         self.check.on_digest(member, digest if is_comparable else msgspec.structs.replace(digest, digest=b""))
         self.majority.on_digest(member, digest)
 
     def _is_quorum(self, members: set[int]) -> bool:
-        node = self.group.node
+        node = self.replica_context.node
         return are_enough(node.voter_sets, members, with_self=node.id in members)
 
 
@@ -326,12 +326,8 @@ def digest_version(system: SystemMachine) -> str:
     a held canary is compared. User code counts with the loaded one, because it may have migrated the state. Any
     edit of a low-level machine may change its `state_hash`, and a routine check must not stop a member for that."""
     version = f"{DIGEST_VERSION}.{system.lineage.version_on(system.version)}"
-    code = user_code_of(system.machine) if _has_routine_checks(system) else None
+    code = user_code_of(system.machine) if system.is_low_level else None
     return version if code is None else f"{version}.{code.full_hash}"
-
-
-def _has_routine_checks(system: SystemMachine) -> bool:
-    return system.is_low_level and system.format >= FORMAT_0_17
 
 
 def majority_digest(digests: Mapping[int, bytes | None], is_quorum: IsQuorum) -> bytes | None:
@@ -343,7 +339,7 @@ def majority_digest(digests: Mapping[int, bytes | None], is_quorum: IsQuorum) ->
 
 
 class MajorityCheck:
-    """`tell` is called when this member's state is wrong."""
+    """Compares the members' hashes, and calls `tell` when a majority has another one than this member."""
 
     def __init__(self, own_id: int, is_quorum: IsQuorum, tell: Callable[[StateDifference], None]) -> None:
         self._tell = tell

@@ -7,8 +7,6 @@ the command raised on this member alone, so the leader's look is not enough.
 Exceptions of work that is no part of the state are only logged (`Meter.contained`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -25,23 +23,24 @@ repeat the command again and again."""
 
 
 class ContainedExceptions(Part, OwnResponder):
-    """Also the `Responder` of the RAFT.VERIFY that it asks for. The result is logged where it is found."""
+    """Reports contained exceptions, and asks for a RAFT.VERIFY, whose `Responder` it is. The result is logged where it
+    is found."""
 
-    def __init__(self, group: ReplicaContext) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        super().__init__(replica_context)
         self._is_wanted = False
         self._not_before_ms = 0
 
     def on_applied(self, applied: Applied) -> None:
         for name, error in applied.context.exceptions:
             self._is_wanted = True
-            self.group.report(f"write {name}", error)
+            self.replica_context.report(f"write {name}", error)
 
     def on_tick(self, tick: Tick) -> None:
         if self._is_wanted and tick.now_ms >= self._not_before_ms:
             self._is_wanted, self._not_before_ms = False, tick.now_ms + CHECK_INTERVAL_MS
             request = Request(Kind.ADMIN, [[b"RAFT.VERIFY"]], IN_DATABASE_0, 0, self, INTERNAL, since_ms=tick.now_ms)
-            self.group.pending.admin.append(request)
+            self.replica_context.pending.admin.append(request)
 
     def on_replies(self, replies: list[Reply], start: int, stop: int) -> None:
         pass

@@ -11,8 +11,6 @@ A member that is not heard has no room: without it, a majority may need a full m
 Everything ends by itself once there is room.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.raft.membership import are_enough
@@ -31,10 +29,10 @@ SNAPSHOT_AGAIN_MS: Final = 10_000
 
 
 class DiskRoom(Part):
-    def __init__(self, group: ReplicaContext, health: HealthExchange, snapshots: Snapshots) -> None:
-        super().__init__(group)
-        self._node = group.node
-        self._admission = group.admission
+    def __init__(self, replica_context: ReplicaContext, health: HealthExchange, snapshots: Snapshots) -> None:
+        super().__init__(replica_context)
+        self._node = replica_context.node
+        self._admission = replica_context.admission
         self._health = health
         self._snapshots = snapshots
         self._may_hand_over_ms = 0
@@ -50,13 +48,13 @@ class DiskRoom(Part):
         if is_enough is not self._health.has_room:
             self._health.has_room = is_enough
             self._health.tell_all()
-            self.group.ask_turn()
+            self.replica_context.ask_turn()
 
     def on_tick(self, tick: Tick) -> None:
         node, full = self._node, self._health.without_room
-        self.group.gets_entries = self.is_enough and node.awaited_write_age_ms < SLOW_SYNC_MS
+        self.replica_context.gets_entries = self.is_enough and node.awaited_write_age_ms < SLOW_SYNC_MS
         if not self.is_enough:
-            self._free_log(self.group.state.applied)
+            self._free_log(self.replica_context.state.applied)
         if node.role is not Role.LEADER:
             return
         if self.is_enough and not full:  # nearly always
@@ -77,7 +75,7 @@ class DiskRoom(Part):
 
     def _hand_over(self, with_room: list[int]) -> None:
         node = self._node
-        able = [peer for peer in with_room if peer in node.voters and peer in self.group.links.connected]
+        able = [peer for peer in with_room if peer in node.voters and peer in self.replica_context.links.connected]
         if able and node.leads_and_is_ready and node.transferring is None and node.now_ms >= self._may_hand_over_ms:
             self._may_hand_over_ms = node.now_ms + HAND_OVER_AGAIN_MS
             node.transfer_leadership(node.best_successor(able))

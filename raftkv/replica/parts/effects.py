@@ -17,8 +17,6 @@ write is done in any case. The reply waits no longer than the request timeout, a
 The IDs are the same on every member and in every repeat (`replica/system/outbox.py`).
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -65,11 +63,11 @@ class _Held(msgspec.Struct):
 
 
 class Effects(Part):
-    def __init__(self, group: ReplicaContext, on_done: Callable[[], None]) -> None:
+    def __init__(self, replica_context: ReplicaContext, on_done: Callable[[], None]) -> None:
         """`on_done`: called when `done` or `results` has more."""
-        super().__init__(group)
+        super().__init__(replica_context)
         self._on_done = on_done
-        self.results = EffectResults(group, on_done)
+        self.results = EffectResults(replica_context, on_done)
         self.has_input = False
         """Whether something is due or discarded, or leadership was lost. `EffectRunner` then has to look."""
 
@@ -78,8 +76,8 @@ class Effects(Part):
         """Counts how often leadership was won or lost. Effects that were handed out before must not be begun any more.
         """
 
-        self._outbox = group.state.system_machine.outbox
-        self._may_pass_state = declared_machine(group.state.machine) is None
+        self._outbox = replica_context.state.system_machine.outbox
+        self._may_pass_state = declared_machine(replica_context.state.machine) is None
         """Whether an argument may be a part of the state, which later entries change."""
 
         self._due: list[Due] = []
@@ -96,7 +94,7 @@ class Effects(Part):
         """Id of an effect -> a request whose replies wait for it."""
 
     def on_lead(self) -> None:
-        self._led_term = self.group.node.term
+        self._led_term = self.replica_context.node.term
         self._on_leading(True)
 
     def on_role(self, entered: Sequence[Role]) -> None:
@@ -104,7 +102,7 @@ class Effects(Part):
             self._on_leading(False)
 
     def poll(self) -> bool:
-        now_ms = self.group.node.now_ms
+        now_ms = self.replica_context.node.now_ms
         if self._has_untold_done and now_ms >= self._may_tell_done_ms:
             self._has_untold_done, self._may_tell_done_ms = False, now_ms + DONE_INTERVAL_MS
             self._on_done()
@@ -141,13 +139,13 @@ class Effects(Part):
     def _take(self, context: Context, *, is_own: bool) -> dict[int, list[str]]:
         """Hand out the effects of an entry. `is_own`: see `Applied`. Returns position of a command -> the effects for
         which its reply has to wait."""
-        node = self.group.node
+        node = self.replica_context.node
         is_late = node.role is not Role.LEADER or node.term != context.term
         takes_plain = is_own and (not is_late or context.term == self._led_term)
         awaited: dict[int, list[str]] = {}
         if not (takes_plain or self.leading):
             return awaited
-        effect_ids = ids_of_effects(context, self.group.state.system_machine.format)
+        effect_ids = ids_of_effects(context, self.replica_context.state.system_machine.format)
         for effect_id, (position, effect) in zip(effect_ids, context.effects, strict=True):
             if self.leading if effect.durable else takes_plain:
                 if effect.durable and self._queued_ids:
@@ -167,7 +165,7 @@ class Effects(Part):
         """Effects wait while this member's state may be wrong, because a wrong state may have invented them."""
         if self._is_paused and not is_paused and (self._due or self._queued_ids):
             self.has_input = True
-            self.group.ask_turn()
+            self.replica_context.ask_turn()
         self._is_paused = is_paused
 
     def take_due(self) -> list[Due]:
@@ -182,7 +180,7 @@ class Effects(Part):
         """An effect from `take_due` was executed, or has failed. Returns whether this needs a turn."""
         held = self.held.pop(effect_id, None)
         if held is not None:
-            self.group.ask_turn()  # the reply may go to another member
+            self.replica_context.ask_turn()  # the reply may go to another member
             held.effect_ids.discard(effect_id)
             if not held.effect_ids:
                 held.answer()
@@ -207,7 +205,7 @@ class Effects(Part):
     # ---- operators
 
     def pending(self, cursor: str) -> Iterator[tuple[str, Effect]]:
-        """See `Outbox.after`."""
+        """Yield the effects of the outbox that are newer than the ID `cursor`, or all if it is empty."""
         return self._outbox.after(cursor)
 
     def discard(self, effect_ids: list[bytes], on_reply: Callable[[Reply], None]) -> None:

@@ -26,8 +26,6 @@ Once a second, the members also tell each other which keys were read (`KeysRead`
 followers, and the next leader knows what this one has known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -69,17 +67,17 @@ TELL_INTERVAL_MS: Final = 1000
 
 
 class Eviction(Part, OwnResponder):
-    """It is also the `Responder` of its own commands, and needs no replies."""
+    """This member's part in eviction. It is also the `Responder` of its own commands, and needs no replies."""
 
     remote = True  # so that a deletion that was not executed is not tried again
 
-    def __init__(self, group: ReplicaContext, taker: Callable[[], SnapshotTaker]) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, taker: Callable[[], SnapshotTaker]) -> None:
+        super().__init__(replica_context)
         self._taker = taker
-        self._node = group.node
-        self._state = group.state
-        self._links = group.links
-        self._evictor = group.state.machine.evictor
+        self._node = replica_context.node
+        self._state = replica_context.state
+        self._links = replica_context.links
+        self._evictor = replica_context.state.machine.evictor
         self._has_memory_to_free = False
         self._settings: EvictionSettings | None = None
         self._room_bytes = 0
@@ -101,7 +99,7 @@ class Eviction(Part, OwnResponder):
             self.forget()
 
     def on_settings(self) -> None:
-        settings = self.group.settings.eviction
+        settings = self.replica_context.settings.eviction
         if settings != self._settings:
             self._settings = settings
             self.forget()

@@ -4,8 +4,6 @@ One log entry decides it for the whole cluster (`machine_config.py`). Nothing el
 idempotent, and the next upgrade is held again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.failures import LEADERSHIP_LOST, OUTCOME_UNKNOWN
@@ -28,11 +26,11 @@ def is_finalize(request: Request) -> bool:
 
 
 class Finalization(Part):
-    def __init__(self, group: ReplicaContext, proposer: Proposer, config: MachineConfig) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, proposer: Proposer, config: MachineConfig) -> None:
+        super().__init__(replica_context)
         self._proposer = proposer
         self._config = config
-        self._trial = MigrationTrial(group, proposer, config)
+        self._trial = MigrationTrial(replica_context, proposer, config)
         self._requests: list[Request] = []
         self._has_proposed = False
 
@@ -58,11 +56,11 @@ class Finalization(Part):
 
     def _advance(self) -> Reply | None:
         """Return the reply, or None to wait."""
-        if self.group.node.role is not Role.LEADER:
+        if self.replica_context.node.role is not Role.LEADER:
             return OUTCOME_UNKNOWN if self._has_proposed else LEADERSHIP_LOST
-        if not self.group.may_propose:
+        if not self.replica_context.may_propose:
             return None
-        if self._has_proposed and not pending_versions(self.group.state.system_machine):
+        if self._has_proposed and not pending_versions(self.replica_context.state.system_machine):
             return OK
         is_forced = any(request.commands == [FINALIZE_BY_FORCE] for request in self._requests)
         if obstacle := self._config.obstacle(is_forced=is_forced):

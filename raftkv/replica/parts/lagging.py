@@ -5,8 +5,6 @@ member that cannot receive the entry, and sends the replies to its writes itself
 tells the member (`Health.lagging`), which disconnects its blocked clients if that lasts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -19,8 +17,8 @@ UNACKNOWLEDGED_MS_MAX: Final = 1000
 
 
 class Lagging(Part):
-    def __init__(self, group: ReplicaContext, health: HealthExchange, stalls: Stalls) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, health: HealthExchange, stalls: Stalls) -> None:
+        super().__init__(replica_context)
         self._health = health
         self._stalls = stalls
         self._awaited: dict[int, tuple[int, int]] = {}
@@ -33,10 +31,10 @@ class Lagging(Part):
         return max(self._stalls.full_ms, self._stalls.disk_ms) if self._health.is_lagging else 0
 
     def on_role(self, entered: Sequence[Role]) -> None:
-        self._awaited, self.group.lagging = {}, frozenset()
+        self._awaited, self.replica_context.lagging = {}, frozenset()
 
     def on_tick(self, tick: Tick) -> None:
-        node = self.group.node
+        node = self.replica_context.node
         if node.role is not Role.LEADER:
             return
         earlier, self._awaited = self._awaited, {}
@@ -47,4 +45,4 @@ class Lagging(Part):
                 self._awaited[member] = node.log.commit, tick.now_ms
         late_ms = tick.now_ms - UNACKNOWLEDGED_MS_MAX
         late = {member for member, (_, since_ms) in self._awaited.items() if since_ms <= late_ms}
-        self.group.lagging = node.resting | late
+        self.replica_context.lagging = node.resting | late

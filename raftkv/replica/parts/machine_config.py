@@ -14,18 +14,20 @@ activates it without waiting for a hold, a member or group 1. Users' versions, e
 the same source. After a failure, every running member counts as having the faulty code until it restarts. So a
 correction is tried once, at the end of its rolling restart, even if it is in a module that the source hash misses.
 
+**Schemas.** Writes that need a `Machine`'s new schema are refused until it is recorded. So the record does not wait for
+members that are down, unless the upgrade is held or the version rises.
+
 **Options.** The first value of an option is the leader's. It changes only when all members are connected and ask for
 the same values. So a rolling restart changes it once, at its end, whoever leads in between. An option that a member was
 not given counts as a vote for the recorded value.
 """
-
-from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.machine.declared.migrations import migrations_between
 from raftkv.machine.extensions import ActiveVersions, newest_of
 from raftkv.machine.options import Options, Values
@@ -35,26 +37,25 @@ from raftkv.replica.part import Handlers, Part, ReplicaContext
 from raftkv.replica.system.activation import is_held
 from raftkv.replica.system.levels import active_level, loaded_level, lowest_level, raised_level, version_names
 from raftkv.replica.system.machine_record import MachineRecord
-from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import PROBLEM_LENGTH_MAX, Level, MachineOffer
 from raftkv.wire.visible import visible
 
 
 class MachineConfig(Part):
-    def __init__(self, group: ReplicaContext, on_change: Callable[[], None]) -> None:
+    def __init__(self, replica_context: ReplicaContext, on_change: Callable[[], None]) -> None:
         """`on_change`: called when `command` should be asked at once."""
-        super().__init__(group)
+        super().__init__(replica_context)
         self._on_change = on_change
-        self._system = system = group.state.system_machine
-        self._versions = group.admission.versions
+        self._system = system = replica_context.state.system_machine
+        self._versions = replica_context.admission.versions
         code = user_code_of(system.machine)
         self._own = MachineOffer(
             system.lineage.base_version,
             bool(system.lineage.subclass),
             system.options.configured,
             system.loaded_extensions.offered,
-            group.settings.data_format,
-            group.settings.holds_upgrade,
+            replica_context.settings.data_format,
+            replica_context.settings.holds_upgrade,
             system.loaded_schemas.offered,
             code.source_hash if code else "",
             logic_hash=_logic_hash(code, system.options) if code else "",
@@ -63,23 +64,23 @@ class MachineConfig(Part):
         """In the other groups: what group 1 has activated."""
 
         self._offers = self._versions.offers
-        self._offers[group.node.id] = self._own
+        self._offers[replica_context.node.id] = self._own
 
     def messages(self) -> Handlers:
         return {MachineOffer: self._on_offer}
 
     def on_link(self, peer: int, *, is_up: bool) -> None:
-        """`peer` may be in any group."""
+        """Send this member's offer over a new link, and forget the peer's old one. `peer` may be in any group."""
         if is_up:
             self._offers.pop(peer, None)
-            self.group.links.send(peer, self._own)
+            self.replica_context.links.send(peer, self._own)
 
     def _on_offer(self, sender: int, offer: MachineOffer) -> None:
         has_just_failed = self._offers.get(sender, offer).migration_failure != offer.migration_failure
         if has_just_failed and not self._own.migration_failure:
             self.on_migration_failed(offer.migration_failure)
         self._offers[sender] = offer
-        self.group.admission.follow_system_state()
+        self.replica_context.admission.follow_system_state()
 
     def follow_first_group(self, level: Level) -> None:
         if level != self._first_group_level:
@@ -100,9 +101,9 @@ class MachineConfig(Part):
 
     def on_migration_failed(self, failure: str) -> None:
         line = visible(failure[:PROBLEM_LENGTH_MAX]).replace("\n", " ")
-        self._own = self._offers[self.group.node.id] = replace(self._own, migration_failure=line)
-        for peer in sorted(self.group.links.connected):
-            self.group.links.send(peer, self._own)
+        self._own = self._offers[self.replica_context.node.id] = replace(self._own, migration_failure=line)
+        for peer in sorted(self.replica_context.links.connected):
+            self.replica_context.links.send(peer, self._own)
 
     def _migration_obstacle(self, member: int) -> str:
         """Say why a trial here would not hold for this member."""
@@ -110,7 +111,7 @@ class MachineConfig(Part):
         if not self._has_migrations:
             return ""
         if offer.source_hash != own.source_hash:
-            own_id = self.group.node.id
+            own_id = self.replica_context.node.id
             return f"members {member} and {own_id} have different source code. Run the same code on all members"
         if offer.migration_failure and not own.migration_failure:
             return f"member {member} still runs the code whose migration has failed. Restart it"
@@ -120,18 +121,18 @@ class MachineConfig(Part):
 
     def _all_members(self) -> list[int]:
         """A new member of another group may be linked before it is listed."""
-        return sorted({*self._versions.activation.all_members(), *self.group.links.foreign})
+        return sorted({*self._versions.activation.all_members(), *self.replica_context.links.foreign})
 
     def _has_reported(self, member: int) -> bool:
         """Whether its present configuration is known. A member that is down may return with other software."""
-        links = self.group.links
+        links = self.replica_context.links
         if member not in links.connected and member not in links.foreign:
-            return member == self.group.node.id
+            return member == self.replica_context.node.id
         return member in self._offers
 
     def _reporting_majority(self) -> list[int]:
         reported = [member for member in self._all_members() if self._has_reported(member)]
-        return reported if are_enough(self.group.node.voter_sets, reported) else []
+        return reported if are_enough(self.replica_context.node.voter_sets, reported) else []
 
     def _level_of(self, member: int) -> Level:
         """Until its offer arrives, a member counts as configured like this one."""
@@ -145,7 +146,7 @@ class MachineConfig(Part):
     def obstacle(self, *, is_forced: bool) -> str:
         """Say why the upgrade cannot be finalized. Empty: all members have loaded the same versions.
         `is_forced`: leave out the members that are not connected."""
-        own_id = self.group.node.id
+        own_id = self.replica_context.node.id
         for member in self._all_members():
             if not self._has_reported(member):
                 if is_forced:
@@ -187,7 +188,7 @@ class MachineConfig(Part):
 
     def _deciding_members(self, *, is_new: bool, finalizes: bool) -> list[int]:
         """Return the members whose common versions this leader may activate for the cluster. Empty: it may not."""
-        if self.group.settings.group != FIRST_GROUP:
+        if self.replica_context.settings.group != FIRST_GROUP:
             return []
         members = self._all_members()
         if is_new:
@@ -199,9 +200,11 @@ class MachineConfig(Part):
 
     def _wanted_level(self, deciding: list[int]) -> Level:
         if self._first_group_level is not None:
-            return raised_level(self._system, [self._first_group_level, *self._levels_of(self.group.node.members)])
+            return raised_level(
+                self._system, [self._first_group_level, *self._levels_of(self.replica_context.node.members)]
+            )
         level = raised_level(self._system, self._levels_of(deciding)) if deciding else lowest_level(self._system)
-        is_first_record = self._system.record is None and self.group.settings.group == FIRST_GROUP
+        is_first_record = self._system.record is None and self.replica_context.settings.group == FIRST_GROUP
         return replace(level, is_subclass=self._own.is_subclass) if is_first_record else level
 
     def _levels_of(self, members: Iterable[int]) -> list[Level]:
@@ -227,22 +230,31 @@ class MachineConfig(Part):
             format=level.format,
             schemas=system.schemas,
         )
-        if not deciding and system.loaded_schemas.has_retyped_maps:
-            # The record cannot wait for all members: until it is logged, the Map's first row stops this member.
+        if not deciding and self._is_schema_urgent:
             deciding = self._reporting_majority()
         if not deciding:
             return record
         offers = [self._offers[each] for each in deciding if each in self._offers]
         return replace(record, schemas=system.loaded_schemas.wanted(record, offers))
 
+    @property
+    def _is_schema_urgent(self) -> bool:
+        """Whether the schema cannot wait for all members. Before outcomes, a retyped Map's first row stops a member."""
+        schemas = self._system.loaded_schemas
+        if not self._system.has_outcomes:
+            return schemas.has_retyped_maps
+        return schemas.differs_from_record and (
+            schemas.has_retyped_maps or not is_held(self._all_members(), self._offers)
+        )
+
     def _wanted_options(self) -> Values:
-        group, options, recorded = self.group, self._system.options, self._system.recorded_options
+        replica_context, options, recorded = self.replica_context, self._system.options, self._system.recorded_options
         present = options.to_record(options.in_use) | recorded
         if present != recorded:
             return present
         wanted = present | options.to_record(self._own.options)
-        for peer in group.node.members - {group.node.id}:
-            offer = self._offers.get(peer) if peer in group.links.connected else None
+        for peer in replica_context.node.members - {replica_context.node.id}:
+            offer = self._offers.get(peer) if peer in replica_context.links.connected else None
             if offer is None or present | options.to_record(offer.options) != wanted:
                 return present
         return wanted

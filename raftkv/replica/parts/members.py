@@ -17,13 +17,12 @@ change is in progress, the change is proposed. So several commands are executed 
 Followers also ask this way how far the members are, for WAIT (`request.MATCHES`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from typing import Final
 
 import msgspec
 
+from raftkv.addresses import split_address
 from raftkv.commands.failures import CHANGE_UNKNOWN, LEADERSHIP_LOST, NO_SUCH_MEMBER
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, Simple
@@ -35,7 +34,7 @@ from raftkv.raft.state import Role
 from raftkv.replica.part import Applied, Part, ReplicaContext, Tick
 from raftkv.replica.request import BAD_ADDRESS, MATCHES, Request
 from raftkv.replica.system.commands import SYNTAX
-from raftkv.settings import ID_MAX, split_address
+from raftkv.settings import ID_MAX
 
 MEMBERS_MAX: Final = 100
 """Every member connects to every other, and each change writes all members into the log."""
@@ -70,10 +69,12 @@ class _MembershipChange(msgspec.Struct, eq=False):
 
 
 class Members(Part):
-    def __init__(self, group: ReplicaContext, snapshot_offset: Callable[[int], int], blank: Container[int]) -> None:
+    def __init__(
+        self, replica_context: ReplicaContext, snapshot_offset: Callable[[int], int], blank: Container[int]
+    ) -> None:
         """`snapshot_offset` tells how many bytes of a snapshot a member has got. `blank`: see `HealthExchange`."""
-        super().__init__(group)
-        self._patience_ms = group.settings.joining_patience_ms
+        super().__init__(replica_context)
+        self._patience_ms = replica_context.settings.joining_patience_ms
         self._snapshot_offset = snapshot_offset
         self._blank = blank
         self.changes: list[_MembershipChange] = []
@@ -96,7 +97,7 @@ class Members(Part):
 
     def poll(self) -> bool:
         """Answer the commands that are done, and propose what is missing."""
-        node = self.group.node
+        node = self.replica_context.node
         changes, self.changes = self.changes, []
         # All answers come before any proposal. If two commands want the opposite, the first one would otherwise undo
         # again and again what the second one has reached, and fill the log for ever.

@@ -4,8 +4,6 @@ The command names a moment a little ahead to a member of each group. This member
 applies the first later entry. If no such entry comes by itself, it asks its leader for one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -43,28 +41,28 @@ class Planned(msgspec.Struct, eq=False):
 
 
 class MomentSnapshots(Part):
-    def __init__(self, group: ReplicaContext, proposer: Proposer, snapshots: Snapshots) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, proposer: Proposer, snapshots: Snapshots) -> None:
+        super().__init__(replica_context)
         self._proposer = proposer
         self._snapshots = snapshots
         self._planned: list[Planned] = []
 
     @property
     def now_us(self) -> int:
-        return self.group.moments.now_us
+        return self.replica_context.moments.now_us
 
     def plan(self, moment_us: int) -> Planned:
         """Have a snapshot taken with exactly the entries up to this moment. Only with several groups."""
-        group, moments = self.group, self.group.moments
-        ask_ms = group.node.now_ms + min(max(0, moment_us - moments.now_us) // US_PER_MS, WAIT_MS_MAX)
-        planned = Planned(moment_us, ask_ms, ask_ms + group.settings.no_leader_wait_ms)
+        replica_context, moments = self.replica_context, self.replica_context.moments
+        ask_ms = replica_context.node.now_ms + min(max(0, moment_us - moments.now_us) // US_PER_MS, WAIT_MS_MAX)
+        planned = Planned(moment_us, ask_ms, ask_ms + replica_context.settings.no_leader_wait_ms)
         if moments.is_too_late(moment_us):
             planned.error = TOO_FAR
         elif moments.applied_us > moment_us:
             planned.error = MOMENT_MISSED
         else:
             self._planned.append(planned)
-            group.before_entry = self._before_entry
+            replica_context.before_entry = self._before_entry
             self.wake()
         return planned
 
@@ -79,16 +77,16 @@ class MomentSnapshots(Part):
         if due := [each for each in self._planned if each.moment_us < moment_us]:
             number = self._snapshots.begin_at_once()
             for planned in due:
-                planned.number, planned.index = number, self.group.state.applied
+                planned.number, planned.index = number, self.replica_context.state.applied
             self._end(due, MOMENT_MISSED)
 
     def _end(self, ended: list[Planned], error: Error) -> None:
-        """`error`: for those that have not begun."""
+        """Remove snapshots from the plan. `error`: for those that have not begun."""
         for planned in ended:
             planned.error = error
         self._planned = [each for each in self._planned if each.error is None]
         if not self._planned:
-            self.group.before_entry = None
+            self.replica_context.before_entry = None
 
     def on_restored(self) -> None:
         self._end(self._planned, MOMENT_MISSED)
@@ -99,18 +97,18 @@ class MomentSnapshots(Part):
     def on_tick(self, tick: Tick) -> None:
         if not self._planned:
             return
-        group = self.group
-        self._end([each for each in self._planned if each.give_up_ms < tick.now_ms], group.named(NO_LEADER))
+        replica_context = self.replica_context
+        self._end([each for each in self._planned if each.give_up_ms < tick.now_ms], replica_context.named(NO_LEADER))
         due = [each for each in self._planned if each.ask_ms <= tick.now_ms]
-        if due and (leader_id := group.node.leader_id) is not None:
+        if due and (leader_id := replica_context.node.leader_id) is not None:
             for planned in due:
                 planned.ask_ms = tick.now_ms + AGAIN_MS
-            group.send(leader_id, KnownMoment(max(each.moment_us for each in due), wants_entry=True))
+            replica_context.send(leader_id, KnownMoment(max(each.moment_us for each in due), wants_entry=True))
 
     def messages(self) -> Handlers:
         return {KnownMoment: self._on_known}
 
     def _on_known(self, _sender: int, known: KnownMoment) -> None:
-        self.group.moments.on_told(known.moment_us)
-        if known.wants_entry and self.group.may_propose:
+        self.replica_context.moments.on_told(known.moment_us)
+        if known.wants_entry and self.replica_context.may_propose:
             self._proposer.propose_system([])

@@ -10,8 +10,6 @@ Other members tell the leader when all clients of a `Forward` have left. Since t
 times out by this measure. `timeouts.py` would excuse all the time that the leader is busy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
@@ -32,13 +30,13 @@ NS_PER_MS: Final = 1_000_000
 
 class Shedding(Part):
     def __init__(
-        self, group: ReplicaContext, follower_reads: RequestBatch, forwarder: Forwarder, proposals: Proposals
+        self, replica_context: ReplicaContext, follower_reads: RequestBatch, forwarder: Forwarder, proposals: Proposals
     ) -> None:
-        super().__init__(group)
+        super().__init__(replica_context)
         self._forwarder = forwarder
         self._proposals = proposals
         self._follower_reads = follower_reads
-        self._meter = group.state.meter
+        self._meter = replica_context.state.meter
         self._elected_ns = 0
         """`Meter.work_ns` at the end of the last election."""
 
@@ -49,25 +47,26 @@ class Shedding(Part):
         return any(self._waited_ms(request) >= limit_ms for request in self._oldest_requests())
 
     def _oldest_requests(self) -> Iterator[Request]:
-        pending = self.group.pending
+        pending = self.replica_context.pending
         forwarded = (each.requests[0] for each in self._forwarder.in_flight.values() if each.message.kind != ADMIN)
         proposed = (request for each in self._proposals.waiting for request in each.requests)
         for queue in (pending.writes, pending.reads, self._follower_reads, forwarded, proposed):
             yield from islice(queue, 1)
 
     def on_resumed(self, now_ms: int) -> None:
-        """See `OldWrites.on_resumed`."""
-        self.group.old_writes.on_resumed(now_ms)
+        self.replica_context.old_writes.on_resumed(now_ms)
 
     def on_settings(self) -> None:
         """One long script is no overload, so it alone makes no request time out."""
-        self._meter.work_step_ns_max = NS_PER_MS * max(SHED_AFTER_MS, self.group.settings.request_timeout_ms // 2)
+        self._meter.work_step_ns_max = NS_PER_MS * max(
+            SHED_AFTER_MS, self.replica_context.settings.request_timeout_ms // 2
+        )
 
     def messages(self) -> Handlers:
         return {ForwardsAbandoned: self._on_abandoned}
 
     def _on_abandoned(self, sender: int, message: ForwardsAbandoned) -> None:
-        pending, numbers = self.group.pending, {*message.request_ids}
+        pending, numbers = self.replica_context.pending, {*message.request_ids}
         for responder in (request.responder for request in (*pending.writes, *pending.reads)):
             if isinstance(responder, RemoteResponder) and responder.member == sender:
                 responder.is_abandoned |= responder.forward.request_id in numbers
@@ -77,15 +76,15 @@ class Shedding(Part):
 
     def on_lead(self) -> None:
         self._elected_ns = self._meter.work_ns
-        writes = self.group.pending.writes
-        writes.add_all(self.group.without_old_writes(writes.take_all()))
+        writes = self.replica_context.pending.writes
+        writes.add_all(self.replica_context.without_old_writes(writes.take_all()))
 
     def on_tick(self, tick: Tick) -> None:
-        group = self.group
-        if group.may_propose:
-            self._shed_from(group.pending.writes)
-            self._shed_from(group.pending.reads)
-        elif group.node.leader_id in group.links.connected:
+        replica_context = self.replica_context
+        if replica_context.may_propose:
+            self._shed_from(replica_context.pending.writes)
+            self._shed_from(replica_context.pending.reads)
+        elif replica_context.node.leader_id in replica_context.links.connected:
             self._shed_from(self._follower_reads)
 
     def _shed_from(self, queue: RequestBatch) -> None:
@@ -117,5 +116,5 @@ class Shedding(Part):
             return False
         if not isinstance(request.responder, RemoteResponder):
             return any(map(has_left, request.senders))
-        is_late = waited_ms > self.group.settings.request_timeout_ms
+        is_late = waited_ms > self.replica_context.settings.request_timeout_ms
         return request.responder.is_abandoned or (is_late and bool(request.commands) and not request.system)

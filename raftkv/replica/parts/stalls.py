@@ -5,8 +5,6 @@ Members whose disks hang still answer heartbeats, so no stall causes an election
 (`health/problems.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
@@ -38,9 +36,9 @@ class Stall:
 
 
 class Stalls(Part):
-    def __init__(self, group: ReplicaContext, has_room: Callable[[], bool]) -> None:
-        super().__init__(group)
-        node = group.node
+    def __init__(self, replica_context: ReplicaContext, has_room: Callable[[], bool]) -> None:
+        super().__init__(replica_context)
+        node = replica_context.node
         self._disk = Stall(lambda: node.awaited_write)
         self._full = Stall(lambda: None if has_room() else 0)
         self._commits = Stall(lambda: node.log.commit + 1 if node.log.commit < node.log.last_index else None)
@@ -57,7 +55,7 @@ class Stalls(Part):
     @property
     def commits_ms(self) -> int:
         """A leader whose event loop stands still cannot report it, so its followers do."""
-        node = self.group.node
+        node = self.replica_context.node
         follows = node.leader_id not in (None, node.id)
         return max(self._commits.duration_ms, node.leader_busy_ms if follows else 0)
 

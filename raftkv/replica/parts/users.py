@@ -5,8 +5,6 @@ Each member checks the rights of its own clients. So members tell each other whi
 checked again before it goes (`replica/permissions.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from raftkv.commands.failures import NO_LEADER, USERS_OUTDATED
@@ -18,15 +16,15 @@ from raftkv.wire.peer import UsersKnown
 
 
 class UserChanges(Part):
-    def __init__(self, group: ReplicaContext) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        super().__init__(replica_context)
         self.known: dict[int, int] = {}
         """Member -> the entry with the last change of users that it has applied."""
 
         self.shared_known: dict[int, int] = {}
         """Member, this one too -> its `GroupTable.shared_index`."""
 
-        self.index = group.state.system_machine.users.index
+        self.index = replica_context.state.system_machine.users.index
         """The entry with the last change of users that this member has applied."""
 
         self.have_changed = bool(self.index)
@@ -44,7 +42,7 @@ class UserChanges(Part):
 
     @property
     def _linked(self) -> list[int]:
-        return [*self.group.links.connected, *self.group.links.foreign]
+        return [*self.replica_context.links.connected, *self.replica_context.links.foreign]
 
     def are_known_everywhere(self, index: int) -> bool:
         """Whether all members with a link to this one have applied the change of users in entry `index`."""
@@ -58,12 +56,12 @@ class UserChanges(Part):
         """A request has waited in vain for a change of users, so its clients should move. `needed`: the entry of
         that change, if a leader has named it."""
         self._missed = max(self._missed, needed)
-        group = self.group
-        group.events.append(UsersOutdated(tuple(request.original.senders)))
-        if group.node.leader_id is None:  # this member gets newer users only through the log of its own group
-            request.responder.on_not_done(group.named(NO_LEADER))
+        replica_context = self.replica_context
+        replica_context.events.append(UsersOutdated(tuple(request.original.senders)))
+        if replica_context.node.leader_id is None:  # this member gets newer users only through the log of its own group
+            request.responder.on_not_done(replica_context.named(NO_LEADER))
         else:
-            request.responder.on_not_done(USERS_OUTDATED.format(group=group.settings.group))
+            request.responder.on_not_done(USERS_OUTDATED.format(group=replica_context.settings.group))
 
     def on_role(self, entered: Sequence[Role]) -> None:
         self._missed = 0  # a faulty leader may have asked for an entry that never comes
@@ -75,28 +73,28 @@ class UserChanges(Part):
             self._tell([peer])
 
     def on_applied(self, applied: Applied) -> None:
-        state = self.group.state.system_machine
+        state = self.replica_context.state.system_machine
         if applied.is_system and (state.settings is not self._settings or state.users.index != self.index):
             self.on_restored()
 
     def on_restored(self) -> None:
-        state = self.group.state.system_machine
+        state = self.replica_context.state.system_machine
         self.have_changed = self.have_changed or state.users.index != self.index
         self._settings, self.index = state.settings, state.users.index
         self._tell(self._linked)
-        self.group.events.append(SettingsChanged())
+        self.replica_context.events.append(SettingsChanged())
 
     def on_shared(self, shared_index: int) -> None:
-        if shared_index != self.shared_known.get(self.group.node.id):
-            self.shared_known[self.group.node.id] = shared_index
+        if shared_index != self.shared_known.get(self.replica_context.node.id):
+            self.shared_known[self.replica_context.node.id] = shared_index
             self._tell(self._linked)
-            self.group.ask_turn()
+            self.replica_context.ask_turn()
 
     def _tell(self, peers: Iterable[int]) -> None:
-        shared_index = self.shared_known.get(self.group.node.id, 0)
+        shared_index = self.shared_known.get(self.replica_context.node.id, 0)
         if self.index or shared_index:
             for peer in peers:
-                self.group.links.send(peer, UsersKnown(self.index, shared_index))
+                self.replica_context.links.send(peer, UsersKnown(self.index, shared_index))
 
 
 class RequiredUsers:
@@ -112,7 +110,7 @@ class RequiredUsers:
 
     def require(self, index: int) -> None:
         if not self.are_missing:
-            self._missing_since_ms = self._users.group.node.now_ms
+            self._missing_since_ms = self._users.replica_context.node.now_ms
         self._index = max(self._index, index)
 
     def reset(self) -> None:

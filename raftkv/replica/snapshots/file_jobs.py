@@ -6,11 +6,9 @@ A job leaves with a turn (`Turn.jobs`). One thread executes all jobs, one after 
 replica's own thread. A failed job harms only its snapshot: the log is complete without one.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
@@ -18,7 +16,10 @@ from raftkv.errors import Fatal
 
 
 class Job(msgspec.Struct, eq=False):
-    """`what` names the work in log lines: "create", "write", "finish" and so on."""
+    """One step of file work, with the callbacks for its result and for its error.
+
+    `what` names the work in log lines: "create", "write", "finish" and so on.
+    """
 
     what: str
     run: Callable[[], Any]
@@ -37,10 +38,7 @@ class Abandonable(Protocol):
     def abandon(self) -> None: ...
 
 
-F = TypeVar("F", bound=Abandonable)
-
-
-class FileJobs(Generic[F]):
+class FileJobs[F: Abandonable]:
     """The jobs for one file that is being written. Once it has ended, results of its remaining jobs are ignored. So
     `on_failed` is called for the first failure only."""
 

@@ -13,8 +13,6 @@ for a restart needs no snapshot. Nobody who stays away may fill the disk, so onl
 other members go. When it is about to be used up, the limits do not follow the data any more.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from typing import Final, NamedTuple
@@ -58,7 +56,9 @@ class Length(NamedTuple):
 
 
 class LogLimits(NamedTuple):
-    """due: the log since the last snapshot that makes the next one due.
+    """The limits for the length of the log.
+
+    due: the log since the last snapshot that makes the next one due.
     for_members, for_archive: the longest log that is kept.
     has_room: whether the disk can take the next snapshot without filling up.
     """
@@ -70,8 +70,11 @@ class LogLimits(NamedTuple):
 
 
 def limits_for(settings: SnapshotSettings, snapshot_bytes: int, grown_bytes: int, room_bytes: int) -> LogLimits:
-    """snapshot_bytes: the size of the newest snapshot. grown_bytes: that of the log since then. room_bytes: how much
-    more the disk can take."""
+    """Derive the log's limits from the settings, the data and the disk.
+
+    snapshot_bytes: the size of the newest snapshot. grown_bytes: that of the log since then. room_bytes: how much
+    more the disk can take.
+    """
 
     def limit(data_bytes: int, times: int = 1) -> Length:
         return Length(
@@ -106,7 +109,7 @@ class EarlyRule:
         self._not_before_ms = now_ms + max(self._settings.early_pause_ms_min, pause_ms)
 
     def is_cheap(self, snapshot_bytes: int, grown_bytes: int, now_ms: int) -> bool:
-        """`limits_for` explains the sizes."""
+        """Whether an early snapshot is allowed now, and worth its cost. `limits_for` explains the sizes."""
         settings = self._settings
         if settings.log_bytes_max or settings.log_entries_max:
             return False

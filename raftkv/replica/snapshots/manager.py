@@ -11,8 +11,6 @@ asks. Afterwards the log begins after the snapshot. Only entries stay that are s
 or the archive lacks.
 """
 
-from __future__ import annotations
-
 import errno
 import sys
 from collections.abc import Callable
@@ -42,9 +40,11 @@ STOPPING_SLICES: Final = 16
 
 
 class Snapshots(Part):
-    def __init__(self, group: ReplicaContext, store: SnapshotStore, health: HealthExchange, cluster_id: str) -> None:
-        super().__init__(group)
-        settings = group.settings.snapshots
+    def __init__(
+        self, replica_context: ReplicaContext, store: SnapshotStore, health: HealthExchange, cluster_id: str
+    ) -> None:
+        super().__init__(replica_context)
+        settings = replica_context.settings.snapshots
         self.end_other_walk: Callable[[], None] | None = None
         """Set while another part walks over the state. Snapshots wait for that walk, or end it if they replace the
         state."""
@@ -72,9 +72,9 @@ class Snapshots(Part):
 
         self.store = store
         self.settings = settings
-        self.taker = SnapshotTaker(store, settings.keep, self._on_taken, self._on_failed)
         self.sender = SnapshotSender(store, settings.send_bytes_per_s_max, settings.send_chunk_bytes)
-        self.receiver = SnapshotReceiver(store, self._on_received, self._tell_progress, group.report)
+        self.receiver = SnapshotReceiver(store, self._on_received, self._tell_progress, replica_context.report)
+        self.taker = SnapshotTaker(store, settings.keep, self._on_taken, self._on_failed, self.receiver.arriving_index)
         self.jobs = self.receiver.jobs = self.taker.jobs
         """The waiting jobs for the job thread, in order."""
 
@@ -87,7 +87,7 @@ class Snapshots(Part):
 
         self._cluster_id = cluster_id
         self._health = health
-        self._report = group.report
+        self._report = replica_context.report
         self._supported = True
         self._requested = self._serving = self._served = 0
         self._outcome: int | str = 0
@@ -97,7 +97,7 @@ class Snapshots(Part):
         self._covered_before = self._covered
         """The same for the snapshot before. It counts again if the newest one fails."""
 
-        self._early = EarlyRule(settings, group.node.now_ms)
+        self._early = EarlyRule(settings, replica_context.node.now_ms)
         self._is_early = False
         """Whether the last snapshot was begun only because it was cheap."""
 
@@ -130,7 +130,7 @@ class Snapshots(Part):
         return self.store.list()
 
     def open(self, info: SnapshotInfo) -> SnapshotReader:
-        """Raises OSError when the file is gone, damaged, or cannot be read."""
+        """Open a snapshot for reading. Raises OSError when the file is gone, damaged, or cannot be read."""
         try:
             return self.store.open(info)
         except StorageCorrupt as error:
@@ -139,7 +139,7 @@ class Snapshots(Part):
 
     def pin(self, index: int, reader: Reader = "client") -> None:
         """Keep the snapshot at this entry for somebody who will copy it (`pins.py`)."""
-        self.taker.pin(reader, index, self.group.node.now_ms)
+        self.taker.pin(reader, index, self.replica_context.node.now_ms)
         self.wake()
 
     # ---- taking
@@ -155,7 +155,7 @@ class Snapshots(Part):
     @property
     def _grown(self) -> Length:
         """The log since the newest snapshot began."""
-        return Length.between(self._covered, self.group.state.extent)
+        return Length.between(self._covered, self.replica_context.state.extent)
 
     def on_tick(self, tick: Tick) -> None:
         if self.taker.pins.indexes:
@@ -171,9 +171,9 @@ class Snapshots(Part):
 
     def work(self) -> bool:
         """Continue the snapshot that is being taken, or begin one that is due."""
-        state, taker = self.group.state, self.taker
+        state, taker = self.replica_context.state, self.taker
         if taker.has_more:
-            slices = STOPPING_SLICES if self.group.is_stopping else 1
+            slices = STOPPING_SLICES if self.replica_context.is_stopping else 1
             while slices and taker.has_more:
                 began_ns = state.meter.begin_long()
                 taker.step()
@@ -181,20 +181,22 @@ class Snapshots(Part):
                 slices -= 1
         elif (self.is_due or taker.wanted) and self.end_other_walk is None and state.applied and self._may_begin():
             self.is_due = False
-            self._begin(state.meta(self.group.node.log.term(state.applied), self._cluster_id))
+            self._begin(state.meta(self.replica_context.node.log.term(state.applied), self._cluster_id))
         return taker.has_more
 
     def _may_begin(self) -> bool:
-        if self.refusal:
+        obstacle = self.replica_context.state.snapshot_obstacle
+        if refusal := self.refusal or (obstacle if self.replica_context.is_stopping else ""):
             self.taker.wanted = False
             if self._served < self._requested:
-                self._served, self._outcome = self._requested, self.refusal
+                self._served, self._outcome = self._requested, refusal
+        if refusal or obstacle:
             return False
         if not self._supported and self.taker.wanted:
             self.taker.wanted = False
             self._served = self._requested
         has_reason = self._is_needed or self._is_cheap
-        return has_reason and self._supported and self.taker.may_begin(self.group.node.now_ms)
+        return has_reason and self._supported and self.taker.may_begin(self.replica_context.node.now_ms)
 
     @property
     def _is_needed(self) -> bool:
@@ -202,17 +204,17 @@ class Snapshots(Part):
 
     @property
     def _is_cheap(self) -> bool:
-        group = self.group
-        if not self._early.is_cheap(self._newest_bytes, self._grown.size_bytes, group.node.now_ms):
+        replica_context = self.replica_context
+        if not self._early.is_cheap(self._newest_bytes, self._grown.size_bytes, replica_context.node.now_ms):
             return False
-        is_busy = group.is_replaying or group.is_stopping or self.end_other_walk is not None
+        is_busy = replica_context.is_replaying or replica_context.is_stopping or self.end_other_walk is not None
         return self._allows_extra and not is_busy
 
     @property
     def _allows_extra(self) -> bool:
         """Whether a snapshot may be taken before it is due."""
         # The remedy for a wrong state is a replay from an older snapshot.
-        may_be_wrong = self.group.doubts_state or self.keeps_log or bool(self.code_obstacle())
+        may_be_wrong = self.replica_context.doubts_state or self.keeps_log or bool(self.code_obstacle())
         return self.limits.has_room and not (may_be_wrong or self.last_failed)
 
     @property
@@ -231,7 +233,7 @@ class Snapshots(Part):
 
     def _abandon(self) -> None:
         self._covered = self._covered_before
-        self._early.on_ended(self.group.node.now_ms)
+        self._early.on_ended(self.replica_context.node.now_ms)
         self.taker.abandon()
 
     def request(self, applied: int) -> int:
@@ -250,8 +252,8 @@ class Snapshots(Part):
     def begin_at_once(self) -> int:
         """Begin a snapshot of exactly the present state. It takes the place of one that is being taken. Returns a
         number for `outcome_of`, or 0 if another part walks over the state or snapshots are refused."""
-        state = self.group.state
-        if self.end_other_walk is not None or self.refusal:
+        state = self.replica_context.state
+        if self.end_other_walk is not None or self.refusal or state.snapshot_obstacle:
             return 0
         self._requested += 1
         if self.newest_index == state.applied and self._can_reuse_newest():
@@ -261,7 +263,7 @@ class Snapshots(Part):
         else:
             if self.taker.in_flight:
                 self._abandon()
-            self._begin(state.meta(self.group.node.log.term(state.applied), self._cluster_id))
+            self._begin(state.meta(self.replica_context.node.log.term(state.applied), self._cluster_id))
             self.wake()
         return self._requested
 
@@ -273,11 +275,11 @@ class Snapshots(Part):
             return self._requested
         if self.end_other_walk is not None:
             self.end_other_walk()
-        return self.begin_at_once() or self.request(self.group.state.applied)
+        return self.begin_at_once() or self.request(self.replica_context.state.applied)
 
     def stop_proposing(self) -> None:
         """The member is about to take its last snapshot. Even if it leads, it lets the log come to rest."""
-        self.group.is_stopping = True
+        self.replica_context.is_stopping = True
 
     def replace_all(self) -> None:
         """A snapshot on disk is damaged. Have a new one taken that replaces all others."""
@@ -290,9 +292,9 @@ class Snapshots(Part):
 
     def _begin(self, meta: SnapshotMeta) -> None:
         """Begin a snapshot of the present state. `meta` describes the state."""
-        state = self.group.state
+        state = self.replica_context.state
         self._is_early = not self._is_needed
-        self._early.on_begun(self.group.node.now_ms)
+        self._early.on_begun(self.replica_context.node.now_ms)
         try:
             slices = all_slices(state.system_machine.snapshot(), snapshot_slices(state.machine))
         except Unsupported as error:
@@ -300,7 +302,7 @@ class Snapshots(Part):
             self._served, self._outcome = self._requested, str(error)
             self._report("snapshot", error)
             return
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
             self._serving, self._covered_before = self._requested, self._covered
@@ -309,14 +311,14 @@ class Snapshots(Part):
             return
         self._serving = self._requested
         self._covered, self._covered_before = state.extent, self._covered
-        if self.group.other_groups is not None:
-            self.group.other_groups.before_snapshot()
+        if self.replica_context.other_groups is not None:
+            self.replica_context.other_groups.before_snapshot()
         self.taker.begin(meta, slices)
 
     def _on_taken(self, info: SnapshotInfo) -> None:
         self._served, self._outcome = self._serving, info.meta.index
         self.taken += 1
-        self._early.on_ended(self.group.node.now_ms)
+        self._early.on_ended(self.replica_context.node.now_ms)
         self._cut_log()
 
     def _on_failed(self, error: Exception) -> None:
@@ -328,7 +330,7 @@ class Snapshots(Part):
 
     def take_inputs(self) -> None:
         """Handle the messages that the core has passed on: from the leader, or from members that get a snapshot."""
-        node = self.group.node
+        node = self.replica_context.node
         inputs, node.snapshot_inputs = node.snapshot_inputs, []
         self.wake()
         for sender, message in inputs:
@@ -342,7 +344,7 @@ class Snapshots(Part):
         (self.sender.on_link_up if is_up else self.sender.on_link_down)(peer)
 
     def _tell_progress(self, index: int, offset: int, *, installed: bool = False) -> None:
-        node = self.group.node
+        node = self.replica_context.node
         if node.leader_id is not None and node.leader_id != node.id:
             reply = SnapshotReply(node.term, index, offset, installed)
             node.send_after_sync(node.leader_id, reply, needs_entries=installed)
@@ -350,22 +352,24 @@ class Snapshots(Part):
     def _on_received(self, info: SnapshotInfo) -> None:
         """The leader's snapshot has arrived, and is complete and durable. It replaces the state of this member. A
         snapshot that is being taken of the old state is given up."""
-        group, meta = self.group, info.meta
-        if is_needed := group.node.install_snapshot(meta.index, meta.term, decode_membership(meta.membership)):
+        replica_context, meta = self.replica_context, info.meta
+        if is_needed := replica_context.node.install_snapshot(
+            meta.index, meta.term, decode_membership(meta.membership)
+        ):
             self.taker.newest = info
         self.taker.prune()
         if not is_needed:
             return  # the log has come that far by itself
-        self._covered = self._covered_before = (meta.index, group.state.applied_bytes)
+        self._covered = self._covered_before = (meta.index, replica_context.state.applied_bytes)
         if self.taker.in_flight:
             self._served, self._outcome = self._serving, meta.index
         self.taker.abandon()
         if self.end_other_walk is not None:
             self.end_other_walk()
         with self.installing(info):
-            group.state.restore(self.store, info)
-        group.events.append(KeysChanged([(None, 0)]))
-        for part in group.parts:
+            replica_context.state.restore(self.store, info)
+        replica_context.events.append(KeysChanged([(None, 0)]))
+        for part in replica_context.parts:
             part.on_restored()
         self._tell_progress(meta.index, info.size_bytes, installed=True)
 
@@ -395,11 +399,11 @@ class Snapshots(Part):
     def chunks(self) -> list[tuple[int, SnapshotChunk]]:
         """The pieces to send now to members that need entries which the log no longer has. If there is no snapshot yet,
         or a damaged one, have one taken first."""
-        node, taker = self.group.node, self.taker
-        wanting = [peer for peer in node.wanting_snapshot if peer in self.group.links.connected]
+        node, taker = self.replica_context.node, self.taker
+        wanting = [peer for peer in node.wanting_snapshot if peer in self.replica_context.links.connected]
         if not wanting and not self.sender.transfers:
             return []
-        self.group.awake[self] = None  # `wake` would ask for one turn after the other
+        self.replica_context.awake[self] = None  # `wake` would ask for one turn after the other
         if wanting and self.newest is None:
             taker.wanted = True
         elif wanting and self.newest is not None and self.newest.meta.index < node.unreadable:
@@ -437,9 +441,9 @@ class Snapshots(Part):
     def _cut_log(self) -> None:
         """Forget the entries that the newest snapshot contains, except those that are still in memory, and those that
         another member or the archive lacks."""
-        node = self.group.node
+        node = self.replica_context.node
         self.sender.follow(node.progress, node.log.memory_first, node.now_ms)
-        may_stay = self._kept.first_within(self.limits.for_members, self.group.state.extent)
+        may_stay = self._kept.first_within(self.limits.for_members, self.replica_context.state.extent)
         if self.newest is not None and not self.keeps_log:
             lacked = max(may_stay, self._lowest_match() + 1)
             needed = (node.log.memory_first, lacked, self.sender.log_needed_from, self.kept_from)
@@ -449,7 +453,7 @@ class Snapshots(Part):
 
     def _lowest_match(self) -> int:
         """The last entry that all members are known to have. Followers know it, too, because they may lead next."""
-        node, told = self.group.node, self._health.matches
+        node, told = self.replica_context.node, self._health.matches
         matches = [
             node.progress[peer].match if peer in node.progress else told.get(peer, 0)
             for peer in node.members

@@ -4,8 +4,6 @@ A backup reads its snapshot by the index, perhaps after those of other shards. M
 takes a new one every few seconds. Nobody reports the end of a copy, so a pin expires.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 PIN_MS: Final = 3_600_000
@@ -14,7 +12,10 @@ Reader = Literal["client", "archive"]
 
 
 class Pins:
-    """Only the latest `count_max` pins of each reader hold, so that frequent backups cannot fill the disk."""
+    """The pinned snapshots.
+
+    Only the latest `count_max` pins of each reader hold, so that frequent backups cannot fill the disk.
+    """
 
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max

@@ -10,8 +10,6 @@ whole file was read, checked and synced, and has its final name. A damaged file 
 again. After an error of the own disk, it begins again only after a while: the disk is probably still full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -66,6 +64,10 @@ class SnapshotReceiver:
         """(bytes here, size) of the snapshot that is arriving."""
         reception = self.reception
         return None if reception is None else (reception.written, reception.key[2])
+
+    def arriving_index(self) -> int:
+        """Return the index of the snapshot that is arriving, or 0."""
+        return 0 if self.reception is None else self.reception.key[0]
 
     def on_chunk(self, chunk: SnapshotChunk, now_ms: int) -> None:
         self._now_ms = now_ms

@@ -15,8 +15,6 @@ would have to begin with a newer snapshot, and on a busy cluster again and again
 breaks, or when the member comes no nearer for a while. Otherwise a disk that hangs there would fill up the disk here.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -69,7 +67,7 @@ class _CatchingUp(msgspec.Struct):
 
 
 class SnapshotSender:
-    """`bytes_per_s_max` is the limit for all members together. 0: no limit."""
+    """The snapshot transfers to other members. `bytes_per_s_max` is the limit for all members together. 0: no limit."""
 
     def __init__(self, store: SnapshotStore, bytes_per_s_max: int, chunk_bytes: int) -> None:
         self._store = store

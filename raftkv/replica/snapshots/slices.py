@@ -1,7 +1,5 @@
 """What a snapshot consists of: the slices of the system machine, and then those of the machine."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from typing import Final

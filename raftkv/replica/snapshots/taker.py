@@ -10,8 +10,6 @@ log depends on it. When a snapshot is abandoned because a newer one was installe
 content any more.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final
@@ -34,11 +32,13 @@ class _Take(FileJobs[SnapshotWriter]):
     def __init__(
         self,
         jobs: list[Job],
+        index: int,
         create: Callable[[], SnapshotWriter],
         on_failed: Callable[[Exception], None],
         slices: Slices,
     ) -> None:
         super().__init__(jobs, "create", create, on_failed)
+        self.index = index
         self.slices = slices
         self.made_all = False
         self.slices_made = 0
@@ -47,7 +47,7 @@ class _Take(FileJobs[SnapshotWriter]):
 
 class SnapshotTaker:
     """Takes one snapshot at a time. `on_taken` is called with each complete one, `on_failed` with the errors of the
-    others."""
+    others. `arriving` returns the index of the snapshot that is being received, or 0."""
 
     def __init__(
         self,
@@ -55,6 +55,7 @@ class SnapshotTaker:
         keep: int,
         on_taken: Callable[[SnapshotInfo], None],
         on_failed: Callable[[Exception], None],
+        arriving: Callable[[], int],
     ) -> None:
         self.jobs: list[Job] = []
         self.wanted = False
@@ -73,6 +74,7 @@ class SnapshotTaker:
         self._keep = keep
         self._tell_taken = on_taken
         self._tell_failed = on_failed
+        self._arriving = arriving
         self.in_flight: _Take | None = None
         """The snapshot that is being taken."""
 
@@ -85,7 +87,7 @@ class SnapshotTaker:
 
     def begin(self, meta: SnapshotMeta, slices: Slices) -> None:
         self.wanted = False
-        self.in_flight = _Take(self.jobs, lambda: self._store.create(meta), self.fail, slices)
+        self.in_flight = _Take(self.jobs, meta.index, lambda: self._store.create(meta), self.fail, slices)
 
     @property
     def has_more(self) -> bool:
@@ -99,7 +101,7 @@ class SnapshotTaker:
         assert take is not None
         try:
             part = next(take.slices, None)
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
             # This is a bug of the machine. If it ended the member, the snapshot would be due again in the next
@@ -141,6 +143,8 @@ class SnapshotTaker:
 
     def _keep_only(self, keep: int) -> None:
         pinned = {*self.pins.indexes, 0 if self.newest is None else self.newest.meta.index}
+        # The job thread may finish these two before it prunes. Beside a later snapshot, they would count as old.
+        pinned |= {self._arriving(), 0 if self.in_flight is None else self.in_flight.index}
         self.jobs.append(Job("prune", lambda: self._store.prune(keep, pinned), ignore, ignore))
 
     def abandon(self) -> None:

@@ -4,8 +4,6 @@ The leader of group 1 logs a version when the upgrade is finalized (`parts/machi
 that decision, as they copy users and settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from raftkv.commands.replies import Error
@@ -45,8 +43,11 @@ class Activation:
         return newest_of(extensions.active, common)
 
     def refusal(self, argv: list[bytes], leader_id: int | None = None) -> Error | None:
-        """`leader_id`: the member that would get the command. If it has the same version, it decides, because this
-        member may not have applied the activation yet."""
+        """Return the error for a command whose version of an extension is not active yet, or None.
+
+        `leader_id`: the member that would get the command. If it has the same version, it decides, because this
+        member may not have applied the activation yet.
+        """
         name = self._extensions.awaited_by(argv)
         if name is None:
             return None

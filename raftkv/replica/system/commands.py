@@ -4,12 +4,11 @@ A handler is a function (system, context, position, argv) -> reply. The `..._ref
 leader before the command enters the log, and by every member that applies it. Their answer depends on `argv` alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 
 from raftkv.commands.command import Command, Kind, command_table
+from raftkv.commands.failures import ENTRY_FULL
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import OK, Error, Reply, unknown_command, wrong_arity
 from raftkv.commands.specs import Specs
@@ -77,6 +76,17 @@ def once(system: SystemState, context: Context, position: int, argv: list[bytes]
     return reply if reply is DEFERRED else system.sessions.keep(session, seq, reply)
 
 
+def once_without_write(system: SystemState, context: Context, argv: list[bytes]) -> Reply:
+    """Answer a RAFT.ONCE that the leader of a `Machine` has not executed. The class plays no part in this."""
+    session_id, seq = (number(argv[1]), number(argv[2])) if len(argv) >= 4 else (None, None)
+    if session_id is None or seq is None:
+        return SYNTAX
+    session = system.sessions.renew(session_id, context.time_ms)
+    found: Any = no_session(session_id) if session is None else session.find(seq)
+    reply: Reply = ENTRY_FULL if found is NEW else found
+    return reply
+
+
 # ---- RAFT.SESSION
 
 
@@ -116,6 +126,11 @@ def session(system: SystemState, context: Context, position: int, argv: list[byt
 
 def opens_session(argv: list[bytes]) -> bool:
     return [arg.lower() for arg in argv[:2]] == [b"raft.session", b"open"]
+
+
+def session_closed_by(argv: list[bytes]) -> int | None:
+    is_close = len(argv) == 3 and [arg.lower() for arg in argv[:2]] == [b"raft.session", b"close"]
+    return number(argv[2]) if is_close else None
 
 
 def close_command(session_id: int) -> list[bytes]:

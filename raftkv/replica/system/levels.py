@@ -1,7 +1,5 @@
 """Compares the `Level` that each member supports with the one that is active, for `parts/machine_config.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftkv.machine.extensions import ActiveVersions
@@ -20,11 +18,11 @@ def loaded_level(system: SystemState) -> Level:
 def active_level(system: SystemState) -> Level:
     record = system.record
     is_subclass = record is not None and bool(record.subclass)
-    return Level(system.logged_version, system.version, system.format, is_subclass, has_record=record is not None)
+    return Level(system.logged_version, system.version, system.format, is_subclass)
 
 
 def lowest_level(system: SystemState) -> Level:
-    """Return the active level, but at least the minimum level, which is that of 0.16.0."""
+    """Return the active level, but at least the minimum level, which is that of the previous release."""
     active = active_level(system)
     version, base_version = system.lineage.at_least_minimum(active.version, active.base_version)
     return Level(version, base_version, max(active.format, MINIMUM_FORMAT), active.is_subclass)

@@ -31,8 +31,6 @@ Rules for handlers: the result depends on the log alone, and time is the time of
 Everything that lasts is in `snapshot` and in `digest`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -43,8 +41,10 @@ from raftkv.acl.old_categories import GRANTS_SINCE
 from raftkv.commands.command import Command, Kind
 from raftkv.commands.replies import OK, Error, Reply, unknown_command
 from raftkv.machine.declared.losses import tolerating_losses
+from raftkv.machine.declared.machine import declared_machine, executor_of
 from raftkv.machine.declared.migrations import run_migrations
 from raftkv.machine.declared.results import result_refusal
+from raftkv.machine.declared.snapshots import complete_state
 from raftkv.machine.envelope import inside_once, is_once
 from raftkv.machine.interface import DEFERRED, Context, StateMachine, Waiter, waiting_of
 from raftkv.machine.internal_commands import GROUPS, SETTINGS, USERS
@@ -152,7 +152,7 @@ class SystemMachine(SystemState):
         return (waiter.session != 0 and self.session_answers(waiter)) or waiting_of(self.machine).can_serve(waiter)
 
     def failing_read(self, waiter: Waiter) -> list[bytes] | None:
-        """See `Waiting.failing_read`."""
+        """Return the machine's `Waiting.failing_read`, unless the waiter's session answers the command."""
         waiting = self.machine.waiting_part
         if waiting is None or (waiter.session != 0 and self.session_answers(waiter)):
             return None
@@ -162,7 +162,7 @@ class SystemMachine(SystemState):
         session = self.sessions.table.get(waiter.session)
         return session is None or session.find(waiter.seq) is not NEW
 
-    def _answer_repeats(self, context: Context) -> list[Waiter]:
+    def answer_repeats(self, context: Context) -> list[Waiter]:
         """Answer the waiting clients whose numbered command was executed before, or whose session has expired. Return
         the clients that the state machine may serve. No two of them have the same number."""
         numbers = set()
@@ -215,7 +215,7 @@ class SystemMachine(SystemState):
         self.sessions.expire(context.time_ms)
         waiters = context.waiters
         if waiters:
-            context.waiters = self._answer_repeats(context)
+            context.waiters = self.answer_repeats(context)
         handlers = self._handlers
         replies: list[Reply] = []
         first = 0
@@ -232,11 +232,13 @@ class SystemMachine(SystemState):
         if waiters:
             self._keep_replies(context, context.waiters)
             context.waiters = waiters
-            self._answer_repeats(context)
+            self.answer_repeats(context)
         return replies
 
     def write_to_machine(self, context: Context, commands: list[list[bytes]]) -> list[Reply]:
         """Execute committed commands, none of which is for the system machine."""
+        if self.has_outcomes and not commands:  # a machine record, or a skipped entry. Only an outcome fires timers
+            return []
         if self.format >= FORMAT_0_17:
             return self._write(execute_by_kind if self.is_low_level else execute_writes, context, commands)
         with tolerating_losses():
@@ -246,6 +248,10 @@ class SystemMachine(SystemState):
         if self.unwraps_transactions:
             return write_unwrapped(execute, self.machine, self.meter, context, commands)
         return execute(self.machine, self.meter, context, commands)
+
+    def execute_own(self, context: Context, position: int, argv: list[bytes]) -> Reply:
+        """Execute one command for the system machine."""
+        return self._execute(self._handlers[argv[0].lower()], context, position, argv)
 
     def _execute(self, handler: Handler, context: Context, position: int, argv: list[bytes]) -> Reply:
         entered = self.meter.enter(argv)
@@ -262,7 +268,7 @@ class SystemMachine(SystemState):
             self.meter.leave(entered)
 
     def _set_version(self, context: Context, position: int, argv: list[bytes]) -> Reply:
-        before = self.own_version
+        before, had_outcomes = self.own_version, self.has_outcomes
         had_search_of_0_5 = self.has_search_of_0_5
         if record := record_in(argv):
             self.apply_record(record)
@@ -270,8 +276,13 @@ class SystemMachine(SystemState):
             self.raise_version(int(argv[1]))
         if had_search_of_0_5 and self.version >= GRANTS_SINCE and not self.hook.copies_users():
             self.users.keep_commands_of_0_5(context.index)
+        declared = declared_machine(self.machine)
+        if declared is None or (self.has_outcomes and not declared.time_ms):  # the first outcome has the migrations
+            return OK
         with tolerating_losses(self.format < FORMAT_0_17):
             run_migrations(self.machine, context, before, self.own_version)
+        if self.has_outcomes and (not had_outcomes or context.digests):
+            complete_state(declared, executor_of(declared))
         return OK
 
     def _set_limits(self, context: Context, position: int, argv: list[bytes]) -> Reply:

@@ -4,8 +4,6 @@ The leader logs it as ``RAFT.VERSION n record`` (`replica/parts/machine_config.p
 See docs/decisions/state-machines.md#the-machine-record.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -50,7 +48,7 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return [SET_VERSION, b"%d" % UNREACHABLE_VERSION, msgspec.msgpack.encode(self), b"FORMAT"]
 
     def check(self, lineage: Lineage) -> None:
-        """Raises WrongMachine unless this machine may execute the entries."""
+        """Check that this machine may execute the entries. Raises WrongMachine."""
         if self.subclass and lineage.is_base:
             raise _needs_subclass(f"the state machine {self.subclass}", self.subclass)
         for name, own in lineage.fixed_options.items():
@@ -61,7 +59,7 @@ class MachineRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def check_unrecorded(version: int, lineage: Lineage) -> None:
-    """Raises WrongMachine if only a subclass can have logged this version without a record."""
+    """Refuse the base machine if only a subclass can have logged this version without a record. Raises WrongMachine."""
     if lineage.is_base and version > UNRECORDED_VERSIONS[-1]:
         raise _needs_subclass(f"a subclass of the state machine, of version {version}", "MODULE:CLASS")
 

@@ -1,8 +1,6 @@
 """The outbox: durable effects that were perhaps not executed yet. A part of the replicated state; see
 `replica/parts/effects.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from typing import Any, Final

@@ -2,11 +2,10 @@
 
 The leader of group 1 records a schema once its version is in force and all members offer it. It marks an extension as
 removed once no member offers it. The other groups copy these decisions with the versions of the extensions.
+If members disagree when outcomes begin, and their `Machine` has no recorded schema, the leader's counts.
 
 Members need not agree on defaults. The leader's are recorded for new fields, and never change afterwards.
 """
-
-from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
@@ -18,7 +17,7 @@ from raftkv.machine.declared.returned_values import ReplyTypes
 from raftkv.machine.interface import Effect, StateMachine
 from raftkv.machine.options import Options
 from raftkv.machine.schemas.schema import CodeSchema, Schemas
-from raftkv.replica.system.formats import FORMAT_0_7, FORMAT_0_8, FORMAT_0_9, FORMAT_0_10, FORMAT_0_17
+from raftkv.replica.system.formats import FORMAT_0_7, FORMAT_0_8, FORMAT_0_9, FORMAT_0_10, FORMAT_0_17, FORMAT_0_18
 from raftkv.replica.system.machine_record import MachineRecord
 from raftkv.wire.peer import MachineOffer
 
@@ -48,6 +47,17 @@ class LoadedSchemas:
         """Whether a write would stop this member if it stored a row before the schema is recorded."""
         return self._declared is not None and bool(executor_of(self._declared).stored_form.retyped)
 
+    @property
+    def differs_from_record(self) -> bool:
+        """Whether a write could store something that the recorded schema cannot express."""
+        return self._declared is not None and executor_of(self._declared).stored_form.differs_from_record
+
+    @staticmethod
+    def has_recorded_schema(offer: MachineOffer, record: MachineRecord | None) -> bool:
+        """Whether the `Machine` of another member has it."""
+        recorded = _of_machine(record)
+        return recorded is not None and recorded.checksum_without_defaults() in offer.schemas
+
     def agrees_with(self, offer: MachineOffer) -> bool:
         """Whether another member has the same schemas in the newest versions."""
         newest = {extension: checksum for (extension, _), checksum in self._checksums.items()}
@@ -62,8 +72,9 @@ class LoadedSchemas:
         return [_name(each) for each in (*self._in_force(record).values(), *removed) if each not in recorded]
 
     def follow(self, record: MachineRecord | None, *, keeps_state: bool = False) -> None:
-        """Raises SchemaChanged. `LoadedExtensions.activate` does the same for extensions. Without `keeps_state`, a
-        snapshot follows, whose data is checked as it is loaded."""
+        """Check the loaded code against a machine record, and adopt the record's schemas and format. Raises
+        SchemaChanged. `LoadedExtensions.activate` does the same for extensions. Without `keeps_state`, a snapshot
+        follows, whose data is checked as it is loaded."""
         self._options.check_names(_of_machine(record), record.options if record else {})
         if self._declared is not None:
             self._follow_declared(self._declared, record, keeps_state=keeps_state)
@@ -74,6 +85,7 @@ class LoadedSchemas:
         form = executor_of(machine).stored_form
         form.has_format_0_9 = record is not None and record.format >= FORMAT_0_9
         form.has_format_0_10 = record is not None and record.format >= FORMAT_0_10
+        form.has_format_0_18 = record is not None and record.format >= FORMAT_0_18
         if keeps_state:
             apply_schema(machine, _of_machine(record))
         else:
@@ -82,14 +94,15 @@ class LoadedSchemas:
         self._next_of_machine = replace(form.next_schema(self._version), options=self._option_names)
 
     def assume_recorded(self) -> None:
-        """For a trial of the migrations, which follow the record in their entry."""
+        """Use the next schema as if it were recorded, for a trial of the migrations, which follow the record in their
+        entry."""
         if self._declared is not None:
             form = executor_of(self._declared).stored_form
             form.has_format_0_9 = form.has_format_0_10 = True
             apply_schema(self._declared, self._next_of_machine)
 
     def check_effects(self, pending: Iterable[Effect]) -> None:
-        """Raises SchemaChanged if this code would drop data from the effects in a snapshot."""
+        """Check that this code would drop no data from the effects in a snapshot. Raises SchemaChanged."""
         if self._declared is not None:
             for effect in pending:
                 executor_of(self._declared).stored_form.loaded_arguments(effect.name, effect.arguments)
@@ -101,6 +114,10 @@ class LoadedSchemas:
         for checksum, schema in self._in_force(record).items():
             if all(checksum in each.schemas for each in offers):
                 wanted[schema.key] = self._with_history(schema, record)
+        own = self._next_of_machine
+        if self._declared is not None and record.format >= FORMAT_0_18 and own != CodeSchema():
+            # Without a schema, members with other code would silently drop parts of outcomes.
+            wanted.setdefault(own.key, replace(own, version=record.version))
         for key, schema in present.items():
             if schema.extension and not any(schema.extension in each.extensions for each in offers):
                 wanted[key] = replace(schema, is_removed=True)

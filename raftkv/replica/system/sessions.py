@@ -35,8 +35,6 @@ no room, it closes sessions that may give way (`Sessions.giving_way`), by the sa
 only while no entry is on its way that could use these sessions.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Container, Iterator
 from hashlib import blake2b
@@ -51,7 +49,7 @@ from raftkv.commands.replies import Error, Reply
 from raftkv.replica.system.stored_replies import NO_REPLY, is_longer, pack, unpack
 from raftkv.settings import DEFAULTS
 
-NEW: Final = object()
+NEW: Final = sentinel("NEW")
 """Returned by `Session.find`: this number has to be applied."""
 
 LOOKED_AT_MAX: Final = 5000
@@ -228,7 +226,7 @@ class Sessions:
         replicated."""
 
     def open(self, now_ms: int, ttl_ms: int | None, session_id: int = 0) -> int | Error:
-        """`session_id`: the id that another group has given it."""
+        """Open a session, and return its id. `session_id`: the id that another group has given it."""
         if session_id in self.table:
             return session_id
         limits = self.limits

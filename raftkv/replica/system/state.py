@@ -1,8 +1,6 @@
 """The replicated state that raftkv keeps beside the machine: shared settings, users, exactly-once sessions, durable
 effects."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -13,17 +11,18 @@ import msgspec
 
 from raftkv.acl.old_categories import VERSION_0_5
 from raftkv.errors import MachineTooOld, ReplayNeeded, WrongMachine
+from raftkv.machine.batch import Batch
 from raftkv.machine.declared.decimals import encode as _encode  # the arguments of effects may have decimals
+from raftkv.machine.declared.machine import declared_machine
 from raftkv.machine.digests import part_hash
 from raftkv.machine.extensions import ActiveVersions, missing_extension, newest_of
-from raftkv.machine.interface import Batch, Effect, StateMachine
+from raftkv.machine.interface import Effect, StateMachine
 from raftkv.machine.lineage import Lineage
 from raftkv.machine.low_level import Fingerprint, fingerprint_of, has_incremental_snapshots, is_low_level
 from raftkv.machine.meter import Meter
 from raftkv.machine.options import Options, Values, as_flag
 from raftkv.machine.schemas.schema import Schemas, later_of
-from raftkv.machine.user_code import UserCode
-from raftkv.replica.system.formats import FORMAT_0_8, FORMAT_0_17, NEWEST_FORMAT
+from raftkv.replica.system.formats import FORMAT_0_8, FORMAT_0_17, FORMAT_0_18, NEWEST_FORMAT
 from raftkv.replica.system.machine_record import (
     UNREACHABLE_VERSION,
     MachineRecord,
@@ -116,6 +115,9 @@ class SystemState:
         self.loaded_extensions = machine.inspection_part.extensions
         self.loaded_schemas = LoadedSchemas(machine, self.options)
         self.record: MachineRecord | None = None
+        self.has_outcomes = False
+        """Whether the leader executes the writes, and logs their outcomes (`replica/outcomes/`)."""
+
         self.version_offset = 0
         """How far the logged version of a subclass is above `version`, which is its base version."""
 
@@ -151,10 +153,6 @@ class SystemState:
         """Whether raftkv executes transactions for the machine (`machine/transactions.py`)."""
         return not self.machine.has_transactions and self.format >= FORMAT_0_8
 
-    def code_hash(self, code: UserCode) -> str:
-        """Return the hash of user code that all members, and the release of a rollback, compute in the same way."""
-        return code.full_hash if self.format >= FORMAT_0_17 else code.source_hash
-
     @property
     def logged_version(self) -> int:
         return self.version + self.version_offset
@@ -187,7 +185,7 @@ class SystemState:
                 self.record = msgspec.structs.replace(self.record, version=version, base_version=self.version)
 
     def apply_record(self, record: MachineRecord) -> None:
-        """Raises MachineTooOld, WrongMachine and MemberFailed."""
+        """Put a logged machine record into force. Raises MachineTooOld, WrongMachine and MemberFailed."""
         if self.options.changes_in(record.options).keys() - self.recorded_options.keys():
             raise ReplayNeeded(f"the machine options {as_flag(record.options)}", "start again with these options")
         self._use_record(self._with_extensions(record, self.active_extensions, self.schemas), keeps_state=True)
@@ -230,6 +228,7 @@ class SystemState:
             self.loaded_schemas.follow(record, keeps_state=keeps_state)
         self.options.use(record.options, keeps_state=keeps_state)
         self.record = record
+        self.has_outcomes = record.format >= FORMAT_0_18 and declared_machine(self.machine) is not None
 
     def _use_unrecorded(self, version: int) -> None:
         self._use_versions(version, self.lineage.base_of_unrecorded(version))
@@ -244,7 +243,7 @@ class SystemState:
         self.version, self.version_offset = base_version, version - base_version
 
     def snapshot(self) -> Iterator[bytes]:
-        """See `StateMachine.snapshot`: slices of the state as it is at the first `next`."""
+        """Yield slices of the state as it is at the first `next`. See `StateMachine.snapshot`."""
         with closing(self._parts()) as parts:
             [head] = next(parts)
             # Hashing the state at once would defeat an incremental snapshot.
@@ -254,15 +253,16 @@ class SystemState:
             yield from map(_encode, parts)
 
     def digests(self) -> Iterator[int]:
-        """See `StateMachine.digests`: numbers that are added up, of the state as it is at the first `next`.
+        """Yield numbers that are added up, of the state as it is at the first `next`. See `StateMachine.digests`.
 
         The kept replies do not count. Each member builds them with its own code, and a harmless edit, such as a new
-        field, changes them. They outlast the edited code, so this also holds for a member without user code."""
+        field, changes them. They outlast the edited code, so this also holds for a member without user code.
+        """
         with closing(self._parts(has_replies=self.format < FORMAT_0_17)) as parts:
             for items in parts:
                 yield sum(part_hash(_encode(item)) for item in items)
 
-    def _parts(self, *, has_replies: bool = True) -> Generator[Sequence[Any], None, None]:
+    def _parts(self, *, has_replies: bool = True) -> Generator[Sequence[Any]]:
         """The state as it is at the first `next`: the head, then slices of the users, the sessions and the outbox."""
         walk = self.sessions.walk()
         try:
@@ -298,7 +298,7 @@ class SystemState:
         state machine is older than the snapshot, and WrongMachine."""
         head = _decode_head(next(slices))
         if head.machine_record is None:
-            self.record = None
+            self.record, self.has_outcomes = None, False
             self.loaded_extensions.activate({})  # a rewind may go back to before their activation
             self.loaded_schemas.follow(None)
             self._use_unrecorded(head.version)

@@ -1,7 +1,5 @@
 """The hook by which `sharding/` adds to the replicated state. Its entries are the internal command RAFT.GROUPS."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 
 import msgspec
@@ -34,7 +32,7 @@ class StateHook:
         return False
 
     def snapshot(self) -> StoredFields | None:
-        """None: there is nothing to store."""
+        """Return the hook's fields for a snapshot, or None if there is nothing to store."""
         return None
 
     def restore(self, fields: StoredFields | None) -> None:

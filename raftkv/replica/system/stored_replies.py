@@ -4,8 +4,6 @@ The format is MessagePack. Types that it lacks are extensions with a code for ea
 "surrogatepass", because an error may quote bytes of a client that are no UTF-8 (as lone surrogates).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -45,7 +43,7 @@ _INT_MIN, _INT_MAX = -(1 << 63), (1 << 64) - 1
 
 
 def pack(reply: Reply) -> bytes:
-    """Raises TypeError if `reply` is no reply."""
+    """Encode a reply for storage. Raises TypeError if `reply` is no reply."""
     return _encode(_plain(reply))
 
 

@@ -11,8 +11,6 @@ between, this one has no effect: it could bring back a rule that the other one h
 texts again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
@@ -20,15 +18,20 @@ from typing import Final
 import msgspec
 
 from raftkv.acl.old_categories import with_grants
-from raftkv.acl.rules import DEFAULT_USER, NAME_BYTES_MAX, TEXT_BYTES_MAX, BadRule, Unclosed, default_user, user_of
+from raftkv.acl.rules import (
+    BYTES_MAX,
+    DEFAULT_USER,
+    NAME_BYTES_MAX,
+    TEXT_BYTES_MAX,
+    USERS_MAX,
+    BadRule,
+    Unclosed,
+    default_user,
+    user_of,
+)
 from raftkv.commands.failures import CHANGED_MEANWHILE
 from raftkv.commands.numbers import parse_integer
 from raftkv.commands.replies import Error, Reply
-
-USERS_MAX: Final = 10_000
-BYTES_MAX: Final = 8 * 1024 * 1024
-"""How long the names and texts of all users may be together. Every member keeps them in memory, and a change must fit
-into one entry."""
 
 MALFORMED: Final = Error("ERR malformed change of users; nothing was changed")
 TOO_MANY: Final = Error(
@@ -38,8 +41,11 @@ TOO_MANY: Final = Error(
 
 
 class UserTable:
-    """index: the entry that has changed the users last.
-    texts: name -> text, in the order of the names. Each change makes a new mapping."""
+    """The ACL rules of all users.
+
+    index: the entry that has changed the users last.
+    texts: name -> text, in the order of the names. Each change makes a new mapping.
+    """
 
     def __init__(self) -> None:
         self.index = 0
@@ -60,8 +66,8 @@ class UserTable:
         return index
 
     def set_password(self, index: int, password: bytes) -> None:
-        """`client.requirepass` was changed: make `password` the only password of the user `default`. If it is empty,
-        the user needs none. As long as nobody has changed this user by ACL, it has no text here, and follows the
+        """Make `password` the only password of the user `default`, because `client.requirepass` was changed. If it is
+        empty, the user needs none. As long as nobody has changed this user by ACL, it has no text here, and follows the
         setting by itself."""
         text = self.texts.get(DEFAULT_USER)
         if self.index:
@@ -103,6 +109,6 @@ def users_refusal(argv: list[bytes]) -> Error | None:
     try:
         for text in argv[4::2]:
             user_of(text)
-    except (BadRule, Unclosed):
+    except BadRule, Unclosed:
         return MALFORMED
     return None

@@ -10,8 +10,6 @@ A new cluster does not wait for a first member that has not started: its first v
 the leader has heard. The missing member has no data yet, so it loses nothing if it has to be upgraded first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from raftkv.commands.command import Kind

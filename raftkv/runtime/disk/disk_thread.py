@@ -12,8 +12,6 @@ A failed write ends the process (`errors.StorageFailed`): the event loop raises 
 does not. The thread repeats the append until there is space, and nothing is acknowledged meanwhile.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence

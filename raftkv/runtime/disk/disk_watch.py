@@ -1,15 +1,13 @@
 """Measures the free space of the disk. When only the reserve is left, the member takes no more entries."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
 import trio
 
+from raftkv.net.threads import in_thread
 from raftkv.runtime.disk.disk_thread import DiskThread
 from raftkv.runtime.member import Member
-from raftkv.runtime.threads import in_thread
 from raftkv.storage import disk_space
 from raftkv.storage.files import Files
 
@@ -21,7 +19,7 @@ FILLED_BYTES_PER_S_MAX: Final = 500_000_000
 
 
 class DiskWatch:
-    """`found`: the result of the last look, for INFO. None: there was none."""
+    """Checks the free space periodically. `found`: the result of the last look, for INFO. None: there was none."""
 
     def __init__(self, member: Member) -> None:
         self.found: disk_space.DiskSpace | None = None

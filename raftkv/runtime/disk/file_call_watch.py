@@ -4,8 +4,6 @@ All these calls are in two modules. Another thread looks at the event loop's inn
 late, so the calls themselves cost nothing more.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

@@ -5,8 +5,6 @@ One job runs after another. Its result, or the OSError or Fatal that it raises, 
 exception is a bug, and ends the member's incarnation.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

@@ -8,8 +8,6 @@
 If the state in memory may be wrong, the log is the better copy in spite of its damage. It is then only reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Final
@@ -17,8 +15,8 @@ from typing import Final
 import trio
 
 from raftkv.errors import NotDone, StorageCorrupt
+from raftkv.net.threads import in_thread
 from raftkv.runtime.member import Member
-from raftkv.runtime.threads import in_thread
 from raftkv.settings import milliseconds
 from raftkv.storage.interface import SnapshotInfo
 from raftkv.storage.scrub import check_snapshot
@@ -78,7 +76,7 @@ class LogRepair:
             raise NotDone(obstacle)
 
     async def _repair(self) -> None:
-        """Raises NotDone."""
+        """Take a snapshot, and compact the damaged part of the log away. Raises NotDone."""
         node, wal = self._node, self._wal
         self._check_obstacle()
         self._snapshots.keeps_log = True

@@ -7,16 +7,14 @@ A member with damaged files goes on serving, because its memory is intact, and r
 replaces all old ones, and `log_repair.py` sees to the log. The disk stays reported until the member restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import trio
 
 from raftkv.errors import StorageCorrupt
+from raftkv.net.threads import in_thread
 from raftkv.runtime import clock
-from raftkv.runtime.threads import in_thread
 from raftkv.settings import StorageSettings
 from raftkv.storage import scrub
 from raftkv.storage.files import Files

@@ -2,8 +2,6 @@
 loop that has filled it. It starts at its first use, and never ends. All its threads are daemons, so it delays no exit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading
@@ -12,11 +10,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
-
-R = TypeVar("R")
 
 WORKERS_MAX: Final = 32
 """For `asyncio.to_thread` and DNS lookups, as in asyncio's own executor."""
@@ -25,7 +21,7 @@ _loops: Final[dict[int, asyncio.AbstractEventLoop]] = {}
 """By process ID, because a forked child lacks the thread of its parent's loop."""
 
 
-async def run_in_asyncio(function: Callable[[], Awaitable[R]]) -> R:
+async def run_in_asyncio[R](function: Callable[[], Awaitable[R]]) -> R:
     """A cancellation is passed on, and does not wait for the function's cleanup."""
     token, has_ended = trio.lowlevel.current_trio_token(), trio.Event()
 
@@ -41,9 +37,10 @@ async def run_in_asyncio(function: Callable[[], Awaitable[R]]) -> R:
     future.add_done_callback(on_done)
     try:
         await has_ended.wait()
+        return future.result()
     finally:
         future.cancel()
-    return future.result()
+        del future  # its exception refers to this frame, which would make a reference cycle
 
 
 def _loop() -> asyncio.AbstractEventLoop:
@@ -73,7 +70,7 @@ class _DaemonExecutor(ThreadPoolExecutor):
         self._calls: SimpleQueue[tuple[Future[Any], Callable[[], Any]]] = SimpleQueue()
         self._workers = 0
 
-    def submit(self, function: Callable[..., R], /, *arguments: Any, **options: Any) -> Future[R]:
+    def submit[R](self, function: Callable[..., R], /, *arguments: Any, **options: Any) -> Future[R]:
         if self._workers < WORKERS_MAX:
             threading.Thread(target=self._work, name="raftkv asyncio worker", daemon=True).start()
             self._workers += 1
@@ -86,9 +83,10 @@ class _DaemonExecutor(ThreadPoolExecutor):
             _complete(*self._calls.get())
 
 
-def _complete(future: Future[R], call: Callable[[], R]) -> None:
+def _complete[R](future: Future[R], call: Callable[[], R]) -> None:
     if future.set_running_or_notify_cancel():
         try:
             future.set_result(call())
         except BaseException as error:
             future.set_exception(error)
+            del future  # as in `run_in_asyncio`

@@ -4,8 +4,6 @@ The first failure of a name is logged at once, as an error with its traceback. W
 interval gives the count. Effects that are given up or dropped are counted in the same way.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, Final, NamedTuple
 

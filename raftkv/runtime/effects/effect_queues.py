@@ -10,8 +10,6 @@ A machine may invent a name for each effect. So idle names are forgotten, and `t
 at a limit.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import itertools

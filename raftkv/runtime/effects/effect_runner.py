@@ -11,8 +11,6 @@ Once a batch has held the thread for HOLD_S, nothing starts for a while, so that
 commits the completions.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Awaitable, Callable, Mapping
@@ -294,7 +292,10 @@ class EffectRunner:
             await self._record(attempt, argv, "the effect was given up, and its failure write will be retried")
 
     async def _record(self, attempt: Attempt, argv: list[bytes], consequence: str) -> None:
-        """Raises ResultNotRecorded. A discard, or the end of this leadership, cancels the wait."""
+        """Submit the write that records an effect's result, and wait for its outcome.
+
+        Raises ResultNotRecorded. A discard, or the end of this leadership, cancels the wait.
+        """
         errors: list[Error] = []
         is_known = trio.Event()
 
@@ -327,7 +328,7 @@ class EffectRunner:
             scope.cancel()
 
     def _on_ended(self, attempt: Attempt, well: bool) -> None:
-        """`well`: the effect may leave the outbox."""
+        """Finish, retry or abandon an attempt that has ended. `well`: the effect may leave the outbox."""
         due, failures = attempt.due, attempt.failures
         if attempt.is_cancelled:
             self._abandon(attempt)

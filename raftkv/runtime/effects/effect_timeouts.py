@@ -4,8 +4,6 @@ On a busy leader, that wait can take longer than the timeout, although the recei
 the time that was left when it began to wait. The waits of concurrent calls overlap, and are not added up.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager

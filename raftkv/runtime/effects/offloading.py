@@ -1,20 +1,14 @@
 """`offload`: calls a blocking or an asyncio library from an effect, outside the thread of the event loop."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar, overload
-
-import trio
+from typing import Any, Final, overload
 
 from raftkv.machine.declared.machine import Machine
 from raftkv.net.thread_limits import ThreadLimit
+from raftkv.net.threads import in_thread
 from raftkv.runtime.effects.effect_timeouts import timeout_suspended
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 SPARE_THREADS: Final = 1000
 """Beyond one for each effect that may run. An abandoned call keeps its thread until it returns."""
@@ -28,9 +22,9 @@ _starts: Final = ThreadLimit(STARTS_PER_ROUND)
 
 
 @overload
-async def offload(function: Callable[P, Awaitable[R]], /, *arguments: P.args, **options: P.kwargs) -> R: ...
+async def offload[**P, R](function: Callable[P, Awaitable[R]], /, *arguments: P.args, **options: P.kwargs) -> R: ...
 @overload
-async def offload(function: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R: ...
+async def offload[**P, R](function: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R: ...
 async def offload(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
     """Call a library from an effect, and return its result: ``await raftkv.offload(client.post, url, json=body)``.
 
@@ -50,12 +44,11 @@ async def offload(function: Callable[..., Any], /, *arguments: Any, **options: A
     with timeout_suspended():
         async with _starts.limiter:  # acquiring takes one round
             pass
-    # trio would refuse a coroutine as the result.
-    [result] = await trio.to_thread.run_sync(lambda: [call()], abandon_on_cancel=True, limiter=_threads.limiter)
+    result = await in_thread(call, limiter=_threads.limiter, abandon_on_cancel=True)
     return await _in_asyncio(lambda: result) if inspect.isawaitable(result) else result
 
 
-async def _in_asyncio(function: Callable[[], Awaitable[R]]) -> R:
+async def _in_asyncio[R](function: Callable[[], Awaitable[R]]) -> R:
     from raftkv.runtime.effects.asyncio_loop import run_in_asyncio  # most members never import asyncio
 
     return await run_in_asyncio(function)

@@ -1,18 +1,14 @@
 """Tasks that run user code, which may block the thread, raise anything, or ignore its cancellation."""
 
-from __future__ import annotations
-
 import contextvars
 import types
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trio
 
 from raftkv.runtime import clock
-
-R = TypeVar("R")
 
 CLEANUP_S: Final = 0.5
 """How long cancelled tasks may take before they are abandoned."""
@@ -52,7 +48,7 @@ def has_detached_tasks() -> bool:
     return _detached.get() > 0
 
 
-def run_alone(call: Callable[[], Awaitable[R]], timeout_ms: int) -> R:
+def run_alone[R](call: Callable[[], Awaitable[R]], timeout_ms: int) -> R:
     """Await a call without a member. The caller's thread may already run trio."""
 
     async def run() -> R:

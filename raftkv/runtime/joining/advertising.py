@@ -1,9 +1,8 @@
 """Chooses the client address that a member advertises. It is never a wildcard, which clients would take for their own
 machine."""
 
-from __future__ import annotations
-
-from raftkv.settings import WILDCARD_HOSTS, Settings, host_of, is_ip_address, is_on_this_machine, join_address
+from raftkv.addresses import WILDCARD_HOSTS, host_of, is_ip_address, is_on_this_machine, join_address
+from raftkv.settings import Settings
 
 
 def advertised_address(settings: Settings, peer_address: str, *, needs_password: bool) -> str:

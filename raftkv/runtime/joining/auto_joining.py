@@ -5,8 +5,7 @@ Only a leader's view counts, because it has every committed change of the member
 leader, the member waits for ever.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -18,6 +17,7 @@ from raftkv.datadir import auto_id, data_directory, origin
 from raftkv.datadir.auto_id import ClusterView, Stored
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import ConfigError, Fatal, NotDone, RaftkvError, Removed
+from raftkv.net.threads import in_thread
 from raftkv.raft.node import Node
 from raftkv.runtime.joining.cluster_setup import Joiner, SetupRequest
 from raftkv.runtime.joining.join_addresses import JoinAddress, first_answer, keep_trying
@@ -42,7 +42,6 @@ from raftkv.runtime.joining.joining import (
     status_of,
 )
 from raftkv.runtime.peers.histories import Histories
-from raftkv.runtime.threads import in_thread
 from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
@@ -70,7 +69,7 @@ def _view_of(address: JoinAddress | Learned, status: MemberStatus) -> ClusterVie
 
 
 class AutoJoiner(Joiner):
-    """For a member with a new number. `stored`: the data in its directory, which it cannot use."""
+    """Joins the cluster as a member with a new number. `stored`: the data in its directory, which it cannot use."""
 
     def __init__(self, settings: Settings, stored: Stored | None, machine: str, log: Any) -> None:
         check_own_address(settings, addresses_in(settings.cluster.join))
@@ -139,11 +138,15 @@ class AutoJoiner(Joiner):
         super()._store(began)
 
 
-async def ask_for_vote(settings: Settings, cluster_id: str, machine: str, log: Any) -> None:
+async def ask_for_vote(
+    settings: Settings, cluster_id: str, machine: str, log: Any, may_get_vote: Callable[[], bool]
+) -> None:
     """Like `ask_to_be_added`, but a refusal is not final: the old member at this address may still be alive."""
     while True:
         try:
-            return await ask_to_be_added(settings, addresses_in(settings.cluster.join), cluster_id, machine, log)
+            return await ask_to_be_added(
+                settings, addresses_in(settings.cluster.join), cluster_id, machine, log, may_get_vote
+            )
         except RaftkvError as error:
             log.warning("joining_delayed", reason=str(error))
             await trio.sleep(LOOK_S)

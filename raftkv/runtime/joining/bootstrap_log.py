@@ -1,12 +1,11 @@
 """What a member that starts with an empty log tells the operator. The rules are in `raft/election.py`."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.raft.node import Node
 from raftkv.raft.state import Role
-from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.settings import Settings
 
 QUIET_MS: Final = 2000
 """Members that start together find each other within this time, and a late one catches up with a small cluster."""

@@ -6,8 +6,6 @@ is there. A command that gives the member its cluster outlives the member's inca
 incarnation completes it, so that OK means that the member serves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -16,11 +14,13 @@ from typing import Any, Final
 import msgspec
 import trio
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.failures import SETUP_DECIDED, SETUP_RUNNING
 from raftkv.commands.replies import OK, Error, Simple
 from raftkv.datadir import data_directory, origin
 from raftkv.datadir.origin import ClusterOrigin
 from raftkv.errors import CommandError, NotDone, RaftkvError, Unavailable
+from raftkv.net.threads import in_thread
 from raftkv.raft.node import Node
 from raftkv.runtime import clock
 from raftkv.runtime.joining.join_addresses import first_answer
@@ -34,8 +34,7 @@ from raftkv.runtime.joining.joining import (
     cluster_id_at,
     peer_address,
 )
-from raftkv.runtime.threads import in_thread
-from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.settings import Settings
 from raftkv.storage.files import Files
 
 REQUESTS_MAX: Final = 8
@@ -43,7 +42,10 @@ LOOK_S: Final = 0.01
 
 
 class SetupRequest(msgspec.Struct, eq=False):
-    """`addresses`: members of the cluster to join. Empty: this member begins a cluster."""
+    """One RAFT.CLUSTER INIT or JOIN, and its reply.
+
+    `addresses`: members of the cluster to join. Empty: this member begins a cluster.
+    """
 
     addresses: list[str]
     reply: Simple | Error | None = None
@@ -60,6 +62,7 @@ class SetupRequests:
 
     def __init__(self, settings: Settings, log: Any) -> None:
         self._settings, self._log = settings, log
+        self.may_get_vote: Callable[[], bool] = lambda: True
         self._send, self._requests = trio.open_memory_channel[SetupRequest](REQUESTS_MAX)
 
     def take(self, request: SetupRequest) -> SetupRequest:
@@ -74,7 +77,7 @@ class SetupRequests:
 
 
 class ClusterSetup(SetupRequests):
-    """For a member that belongs to a cluster."""
+    """Answers INIT and JOIN at a member that belongs to a cluster."""
 
     def __init__(self, settings: Settings, cluster_id: str, machine: str, node: Node, log: Any) -> None:
         super().__init__(settings, log)
@@ -111,7 +114,9 @@ class ClusterSetup(SetupRequests):
             return Error(f"ERR this member belongs to cluster {self._cluster_id}, those at the addresses to {other_id}")
         membership, own_id = self._node.membership, self._node.id
         if own_id not in membership.voters + membership.learners:
-            await ask_to_be_added(self._settings, addresses, self._cluster_id, self._machine, self._log)
+            await ask_to_be_added(
+                self._settings, addresses, self._cluster_id, self._machine, self._log, self.may_get_vote
+            )
         return OK
 
 
@@ -123,7 +128,8 @@ JOIN_S_MAX: Final = 3.0
 
 
 class UnassignedMember(SetupRequests):
-    """For a member without a cluster. `decided`: the request that has given it one, if any, and this cluster."""
+    """Answers INIT and JOIN at a member without a cluster. `decided`: the request that has given it one, if any, and
+    this cluster."""
 
     def __init__(self, settings: Settings, log: Any) -> None:
         super().__init__(settings, log)
@@ -170,8 +176,8 @@ class UnassignedMember(SetupRequests):
 
 
 class Joiner(UnassignedMember):
-    """For a new member of another group than 1. It waits for ever, because the cluster may be in an upgrade, or the
-    member that begins the group may be late."""
+    """Finds the cluster for a new member of another group than 1. It waits for ever, because the cluster may be in an
+    upgrade, or the member that begins the group may be late."""
 
     problem = "this member looks for its group in cluster.join"
 
@@ -187,7 +193,10 @@ class Joiner(UnassignedMember):
             nursery.start_soon(first, self._look)
 
     async def _look(self) -> None:
-        """Raises ConfigError if the cluster refuses this member."""
+        """Ask the members in `cluster.join` until this member has a cluster.
+
+        Raises ConfigError if the cluster refuses this member.
+        """
         settings = self._settings
         while self.decided is None:
             with suppress(Unavailable), blamed_on_settings(settings):

@@ -6,23 +6,19 @@ may be silent: dead ones, and those of members that already listen but still loo
 again each time, because records come and go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import trio
 
+from raftkv.addresses import join_address, split_address
 from raftkv.client.retries import MemberRotation
 from raftkv.errors import NotDone
 from raftkv.net.dialling import look_up
-from raftkv.settings import join_address, split_address
 
 CONCURRENT_REQUESTS_MAX: Final = 32
 GRACE_S: Final = 0.25
 """How long concurrent requests may go on after the first answer. A member logs a handshake that is broken off."""
-
-T = TypeVar("T")
 
 
 class Resolved(NamedTuple):
@@ -42,7 +38,7 @@ async def resolve(address: str) -> list[Resolved]:
     """Return the IP addresses of `address`. Empty: the look-up has failed."""
     try:
         found = await look_up(*split_address(address))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     return list(dict.fromkeys(Resolved(address, each[0]) for *_, each in found))
 
@@ -62,7 +58,7 @@ async def several_ips(address: str) -> list[Resolved]:
     return found if len(found) > 1 else []
 
 
-async def ask_concurrently(
+async def ask_concurrently[T](
     addresses: Sequence[JoinAddress], ask: Callable[[JoinAddress], Awaitable[T]]
 ) -> tuple[dict[JoinAddress, T], dict[JoinAddress, Exception]]:
     """Return the answers, fastest first, and the failures. An address that is still silent GRACE_S after the first
@@ -86,7 +82,7 @@ async def ask_concurrently(
     return answers, {address: failures[address] for address in addresses if address in failures}
 
 
-async def first_answer(given: Sequence[str], ask: Callable[[JoinAddress], Awaitable[T]]) -> T:
+async def first_answer[T](given: Sequence[str], ask: Callable[[JoinAddress], Awaitable[T]]) -> T:
     """Ask the given addresses in turn, and then the IP addresses of each, until `ask` returns. If it never does, raises
     what it has raised for the last given address."""
     failure: Exception = NotDone("there is no address to ask")
@@ -102,7 +98,7 @@ async def first_answer(given: Sequence[str], ask: Callable[[JoinAddress], Awaita
     raise failure
 
 
-async def keep_trying(
+async def keep_trying[T](
     given: Sequence[str],
     pause_s: float,
     probe: Callable[[JoinAddress], Awaitable[object]],

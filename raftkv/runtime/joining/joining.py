@@ -12,8 +12,6 @@ With several groups, the member joins its own group in this way. Any member tell
 list of groups lacks it, the member begins it (`group_begun_at`).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
@@ -21,6 +19,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from raftkv.addresses import FIRST_GROUP, WILDCARD_HOSTS, host_of, is_on_this_machine, split_address
 from raftkv.client.client import Client, connect
 from raftkv.client.identity import require_same_cluster
 from raftkv.client.protocol import NotSent
@@ -41,7 +40,7 @@ from raftkv.runtime.joining.join_addresses import (
 )
 from raftkv.runtime.peers.commands import PeerClient, connect_to_peer, is_peer_port
 from raftkv.runtime.security.certificates import context_for_asking
-from raftkv.settings import DEFAULTS, FIRST_GROUP, WILDCARD_HOSTS, Settings, host_of, is_on_this_machine, split_address
+from raftkv.settings import DEFAULTS, Settings
 from raftkv.storage.files import Files
 from raftkv.wire.arguments import Argument
 
@@ -49,6 +48,7 @@ PATIENCE_S = 30
 """How long a member with `cluster.join` looks for a member that answers."""
 
 RETRY_S = 0.5
+POLL_S = 0.05
 ANSWER_S_MAX = 5
 
 
@@ -299,14 +299,23 @@ async def check_same_cluster(settings: Settings, addresses: Sequence[str], clust
 
 
 async def ask_to_be_added(
-    settings: Settings, addresses: Sequence[str], cluster_id: str, machine: str, log: Any
+    settings: Settings,
+    addresses: Sequence[str],
+    cluster_id: str,
+    machine: str,
+    log: Any,
+    may_get_vote: Callable[[], bool] = lambda: True,
 ) -> None:
     """Return when this member belongs to its cluster. Raises CommandError if the cluster refuses it, or has another
-    state machine than `machine`."""
+    state machine than `machine`. The member stays a learner until `may_get_vote`, for which it needs the log."""
     command: list[Argument] = ["RAFT.NODE", "ADD", settings.node.id, peer_address(settings)]
-    if settings.cluster.learner:
-        command.append("LEARNER")
-    await _ask(settings, addresses, command, log, partial(_check_cluster, cluster_id, machine))
+    check = partial(_check_cluster, cluster_id, machine)
+    if settings.cluster.learner or not may_get_vote():
+        await _ask(settings, addresses, [*command, "LEARNER"], log, check)
+    if not settings.cluster.learner:
+        while not may_get_vote():  # noqa: ASYNC110 (no event says so)
+            await trio.sleep(POLL_S)
+        await _ask(settings, addresses, command, log, check)
     log.info("joined", as_learner=settings.cluster.learner)
 
 
@@ -353,7 +362,7 @@ async def _ask(
 
 
 def _check_cluster(cluster_id: str, machine: str, status: MemberStatus) -> None:
-    """Raises NotDone for a member of another cluster. This may be a member that has lost its data, and must not stop
+    """Raise NotDone for a member of another cluster. This may be a member that has lost its data, and must not stop
     others. Also raises as `check_machine`."""
     if status.cluster_id != cluster_id:
         raise NotDone("it belongs to another cluster, or to none")
@@ -361,7 +370,7 @@ def _check_cluster(cluster_id: str, machine: str, status: MemberStatus) -> None:
 
 
 def check_machine(machine: str, status: MemberStatus) -> None:
-    """Raises JoinRefusal if the cluster has another machine. A member with this one would execute nothing of the log,
+    """Raise JoinRefusal if the cluster has another machine. A member with this one would execute nothing of the log,
     and could still lead."""
     other = status.machine
     if other != machine:
@@ -384,7 +393,7 @@ def _listed(status: MemberStatus, group: int) -> ListedGroup:
 
 
 def _id_of_group(status: MemberStatus, group: int) -> str:
-    """Raises as `_listed`."""
+    """Return the cluster id of `group`, as a member's status gives it. Raises as `_listed`."""
     return status.cluster_id if status.group == group else _listed(status, group).cluster_id
 
 
@@ -431,7 +440,7 @@ async def members_of_first_group(settings: Settings, first_id: str, log: Any) ->
 
 
 def _check_fits(settings: Settings, groups: Sequence[ListedGroup]) -> None:
-    """Raises JoinRefusal if this member does not fit into a cluster with this list of groups."""
+    """Raise JoinRefusal if this member does not fit into a cluster with this list of groups."""
     own_id, databases = settings.node.id, set[int]()
     for listed in groups:
         databases.update(listed.databases, (spread.db for spread in listed.slots))

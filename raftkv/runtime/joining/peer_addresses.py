@@ -3,18 +3,17 @@
 Neither check refuses anything, because a proxy may forward the port. `peer.advertise` says so, and silences both.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Mapping
 from typing import Any
 
+from raftkv.addresses import WILDCARD_HOSTS, host_of, is_on_this_machine, join_address
 from raftkv.net.dialling import look_up
 from raftkv.net.listeners import Listeners
 from raftkv.runtime.joining.join_addresses import count_hosts
 from raftkv.runtime.joining.joining import addresses_in
-from raftkv.settings import WILDCARD_HOSTS, PeerSettings, Settings, host_of, is_on_this_machine, join_address
+from raftkv.settings import PeerSettings, Settings
 
 
 def listens_elsewhere(peer: PeerSettings, listed: str) -> bool:
@@ -38,7 +37,10 @@ class LoopbackCheck:
         self._has_warned = False
 
     async def run(self, settings: Settings, ports: Listeners, members: Mapping[int, str], log: Any) -> None:
-        """`members`: the peer addresses of all known members, including this one."""
+        """Warn once if this member listens only on loopback, although a peer is on another machine.
+
+        `members`: the peer addresses of all known members, including this one.
+        """
         if self._has_warned or settings.peer.advertise or not all(map(is_on_this_machine, ports.peer_hosts)):
             return
         others = [address for member, address in sorted(members.items()) if member != settings.node.id]
@@ -63,7 +65,7 @@ async def _is_on_another_machine(host: str, own_host: str) -> bool:
         return False
     try:
         found = await look_up(host, 0)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return True
     own = {address[0] for family, *_, address in found if is_on_this_machine(address[0]) or _can_bind(family, address)}
     return count_hosts([address[0] for *_, address in found], lambda ip: ip not in own) > 0

@@ -4,14 +4,13 @@ The caller knocks for member ANYBODY. After the proofs of both (`handshake.py`),
 may ask for the status and change the members (`ClientPort.accept_member`).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
 import trio
 
+from raftkv.addresses import split_address
 from raftkv.client.protocol import ClientProtocol, NotSent, hello
 from raftkv.datadir.secret import find as find_secret
 from raftkv.errors import ProtocolError, RaftkvError
@@ -20,7 +19,7 @@ from raftkv.runtime import clock
 from raftkv.runtime.peers.handshake import Handshake
 from raftkv.runtime.peers.streams import PROBE, PROBE_REPLY, ByteStream, take_socket
 from raftkv.runtime.security.certificates import make_contexts
-from raftkv.settings import Settings, split_address
+from raftkv.settings import Settings
 from raftkv.wire.arguments import Argument
 from raftkv.wire.peer import ANYBODY
 

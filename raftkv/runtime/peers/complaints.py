@@ -4,8 +4,6 @@ Each fault of each sender is logged once, until `forget` says that the sender is
 lines in each minute. Further faults are counted, and the count is logged when the minute is over.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftkv.runtime import clock
@@ -16,7 +14,10 @@ REMEMBERED_MAX: Final = 1000
 
 
 class Complaints:
-    """`counts_repeats`: a known fault is counted as well, because each time it may be somebody else."""
+    """Logs each fault once, and limits the number of lines.
+
+    `counts_repeats`: a known fault is counted as well, because each time it may be somebody else.
+    """
 
     def __init__(self, log: Any, *, counts_repeats: bool = False) -> None:
         self._log = log

@@ -1,7 +1,5 @@
 """Why this member has no link to another one. `RAFT.STATUS` reports it, for the health rules."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import trio

@@ -5,15 +5,14 @@ one, and nobody dials a group that was removed. So a member without a link to gr
 would never learn of its removal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 
 import trio
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.runtime.joining.joining import members_of_first_group
-from raftkv.settings import FIRST_GROUP, Settings
+from raftkv.settings import Settings
 from raftkv.sharding.groups import Groups
 
 ASK_S: Final = 2.0

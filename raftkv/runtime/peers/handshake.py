@@ -16,22 +16,21 @@ With TLS (`tls.members`), the certificate of each member is the proof. In a trus
 proof is needed. Both ends send the same messages all the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
+from raftkv.addresses import split_address
 from raftkv.datadir.secret import Secret
 from raftkv.errors import ProtocolError
 from raftkv.net.dialling import open_tcp_stream, time_limit
 from raftkv.runtime import clock
 from raftkv.runtime.peers.streams import ByteStream, TlsStream, encrypted, take_socket
 from raftkv.runtime.security.certificates import Contexts, check_names
-from raftkv.settings import Settings, split_address
+from raftkv.settings import Settings
 from raftkv.wire.peer import (
     HEADER_BYTES,
     NONCE_BYTES,
@@ -51,11 +50,9 @@ UNAUTHENTICATED_BYTES_MAX: Final = 1024
 
 HELLO_BYTES_MAX: Final = 64 * 1024
 
-T = TypeVar("T", bound=PeerMessage)
-
 
 class Handshake:
-    """`secret`: None if this member has none."""
+    """Performs the handshake on a new connection between members. `secret`: None if this member has none."""
 
     def __init__(self, secret: Secret | None, settings: Settings) -> None:
         self._secret = secret
@@ -133,7 +130,9 @@ async def send(stream: ByteStream, message: PeerMessage) -> None:
     await stream.send_all(encode_frame(message))
 
 
-async def receive(stream: ByteStream, kind: type[T], *, closed: str = "closed before the handshake was complete") -> T:
+async def receive[T: PeerMessage](
+    stream: ByteStream, kind: type[T], *, closed: str = "closed before the handshake was complete"
+) -> T:
     """Receive exactly one message, and no byte of the next, which belongs to the link. Raises ProtocolError for any
     other message; with the text `closed`, when the connection ends."""
     parser = FrameParser(HELLO_BYTES_MAX if kind in (Hello, HelloReply) else UNAUTHENTICATED_BYTES_MAX)

@@ -1,13 +1,11 @@
 """Who a member is, and to which cluster it belongs."""
 
-from __future__ import annotations
-
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.datadir.origin import first_membership
 from raftkv.datadir.secret import Secret
 from raftkv.raft.membership import Membership
-from raftkv.settings import FIRST_GROUP
 from raftkv.wire.peer import PROTOCOL_VERSION, PROTOCOL_VERSION_OLDEST, Hello
 
 

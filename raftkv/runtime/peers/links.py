@@ -9,8 +9,6 @@ The event loop owns the links. Only `send_promises` is called by another thread,
 Most messages are for the Raft group. Another part of the member can have messages of its own: see `LinkUser`.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -44,7 +42,10 @@ class LinkUser(Protocol):
     def on_link_down(self, peer_id: int) -> None: ...
 
     def on_message(self, peer_id: int, message: Any) -> None:
-        """Raises ProtocolError for a message that no member of this version sends. That closes the link."""
+        """Handle a message from another member.
+
+        Raises ProtocolError for a message that no member of this version sends. That closes the link.
+        """
 
 
 class Link(Transport):
@@ -89,7 +90,7 @@ class Link(Transport):
 
         self._parser = FrameParser(links.frame_bytes_max)
         self._has_more = False
-        """Whether the event loop is about to call `go_on`."""
+        """Whether the event loop is about to call `resume`."""
 
         self.outgoing: list[bytes] = []
         """The frames that `send_outgoing` sends, in pieces (`wire/peer.py`)."""
@@ -120,7 +121,7 @@ class Link(Transport):
             self.event_loop.call_soon(self)
         return None
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         self._has_more = False
         if not self.closed:
             self.on_readable()
@@ -315,7 +316,7 @@ class Links:
             link = self._links.get(peer_id)
             try:
                 is_done = link is None or link.send_promise(encode_frame(message))
-            except (OverflowError, TypeError, ValueError):  # `send_all` closes the link
+            except OverflowError, TypeError, ValueError:  # `send_all` closes the link
                 is_done = False
             if not is_done:
                 unsent.append((peer_id, message))

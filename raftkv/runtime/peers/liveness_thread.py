@@ -6,7 +6,8 @@ ever in front of a liveness heartbeat there. In every heartbeat interval the mem
 connection, and notes which members have sent one. The event loop reads these notes before it decides that a member is
 silent (`Driver`).
 
-CPython lets this thread run between two bytecodes of the event loop. Only a single long call in C stops both.
+CPython lets this thread run between two bytecodes of the event loop. Only a single long call in C stops both. A
+leader that expects one announces a pause first (`replica/outcomes/executing.py`).
 
 If the other machine does not even confirm that it has received the liveness heartbeats, the kernel ends the connection
 after `KEEPALIVE_S`. Then the event loop closes the link to that member, too. The link cannot tell by itself: the kernel
@@ -16,8 +17,6 @@ The thread stops sending when the event loop has not run for `raft.stall_ms_max`
 One that makes progress in a script does not hang. In a blocked file call, the limit is one second, because another
 member's disk may work.
 """
-
-from __future__ import annotations
 
 import errno
 import socket
@@ -55,6 +54,7 @@ class HeardLiveness(msgspec.Struct, frozen=True, gc=False):
     term: int
     leads: bool
     heard_ms: int
+    may_pause: bool = False
 
 
 class _Connection:
@@ -76,7 +76,9 @@ class _Connection:
         for message in self._parser.feed(data):
             if type(message) is not LivenessHeartbeat:
                 raise ProtocolError("only liveness heartbeats belong here")
-            self.heard = HeardLiveness(self.peer_id, self.instance, message.term, message.leads, now_ms)
+            self.heard = HeardLiveness(
+                self.peer_id, self.instance, message.term, message.leads, now_ms, message.may_pause
+            )
 
     def send(self, frame: bytes) -> None:
         """Send a liveness heartbeat. It is left out if the other member reads nothing at the moment."""
@@ -168,8 +170,10 @@ class LivenessThread:
     def beat(self, now_ms: int) -> None:
         """If a heartbeat interval has passed, send a liveness heartbeat to each member and note which ones have sent
         theirs."""
-        if now_ms < self._due_ms:
-            return
+        if now_ms >= self._due_ms:
+            self.beat_at_once(now_ms)
+
+    def beat_at_once(self, now_ms: int) -> None:
         self._due_ms = now_ms + self._interval_ms
         is_late = now_ms - max(self._turned_ms(), self._progress_ms) > self._stall_ms_max
         is_stalled = (is_late or self._file_calls.is_blocked) and not self._is_excused

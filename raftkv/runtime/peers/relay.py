@@ -10,8 +10,6 @@ sender down instead of filling the relay's memory. Threads do the copying, becau
 hold up the liveness heartbeats of others.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from typing import Final

@@ -5,8 +5,6 @@ if its directory is retired (`raft/directories.py`), or while another one is lin
 because a single member may be wrong or hostile. At its stop it marks its directory, so that it does not return.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NoReturn
 
@@ -77,7 +75,10 @@ class SecondProcesses:
                 link.close(replaced(peer_id))
 
     def check_reply(self, reply: HelloReply) -> None:
-        """Raises SecondProcess if this process is refused as one, and StateDiffers if it has to stop."""
+        """Check whether another member has refused this process as a second one with its id.
+
+        Raises SecondProcess if this process is refused as one, and StateDiffers if it has to stop.
+        """
         own_id = self._node.id
         if reply.reason == replaced(own_id):
             self._retired_by.add(reply.member_id)

@@ -4,8 +4,6 @@ The kernel ends the connections to a dead machine within seconds. But a proxy on
 acknowledges all data until its buffers are full, which can take many minutes. Then silence is the only sign.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.replica.parts.stalls import Stall

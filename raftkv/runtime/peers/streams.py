@@ -4,8 +4,6 @@ After the handshake, the socket leaves trio, and belongs to the event loop or to
 stream cannot give its socket away.) Bytes that the other member has sent after its handshake stay in the `TlsSocket`.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from typing import Final, Protocol
@@ -13,10 +11,10 @@ from typing import Final, Protocol
 import trio
 
 from raftkv.errors import ProtocolError
+from raftkv.net.threads import in_thread
 from raftkv.net.tls import TlsSocket, why_failed
 from raftkv.portable.polling import ARRIVED
 from raftkv.portable.sockets import set_keepalive, set_no_delay, set_user_timeout
-from raftkv.runtime.threads import in_thread
 
 KEEPALIVE_S: Final = 6
 """The time after which the kernel ends a connection if the other machine does not answer. It does the same if the other

@@ -7,5 +7,6 @@ Begin with `logs.py`, the member's log.
     counter_log.py         logs what the replica only counts
     replay_log.py          logs the progress of a long replay
     partial_writes.py      logs scripts and transactions that a limit has stopped
+    uncounted_log.py       logs the members whose data directory does not count
     script_log.py          logs what scripts pass to `redis.log`
 """

@@ -1,7 +1,5 @@
 """Logs what the group only counts, because it has no log: snapshots, FLUSHALL and FLUSHDB."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftkv.replica.replica import Replica

@@ -7,8 +7,6 @@ group, and `Frontend.report_failure` for a client. Everywhere else, it does this
         log.error("http_failed", exc_info=error)
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from raftkv.net.rate_limit import RateLimit

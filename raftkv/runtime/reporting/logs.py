@@ -6,8 +6,6 @@ A member of ``raftkv serve`` writes to the error output: as text for people, or 
 member inside another program writes to the logger "raftkv" of `logging`. That program decides what is shown, and where.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import json
@@ -194,7 +192,7 @@ def _takes_at_once(line: str) -> bool:
     try:
         descriptor = sys.stderr.fileno()
         return bool(select.select([], [descriptor], [], 0)[1]) and len(line.encode(errors="replace")) <= select.PIPE_BUF
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return True  # no file, but an object in memory
 
 

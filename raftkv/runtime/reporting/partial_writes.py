@@ -1,7 +1,5 @@
 """Tells the operator of scripts and transactions that a limit has stopped after a write (`machine/undo.py`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.machine.meter import PartialWrite

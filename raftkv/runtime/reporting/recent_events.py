@@ -7,8 +7,6 @@ The page shows an event once if several members tell it in the same words. So a 
 not name the member that tells it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -46,7 +44,7 @@ SENTENCES: Final = {
 
 
 class RecentEvent(NamedTuple):
-    """at_ms: by `clock.now_ms`."""
+    """One event for the dashboard. at_ms: by `clock.now_ms`."""
 
     at_ms: int
     name: str

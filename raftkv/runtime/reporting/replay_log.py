@@ -1,7 +1,5 @@
 """Logs the progress of a long replay, so that an operator can tell it from a member that hangs."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftkv.replica.replica import Replica

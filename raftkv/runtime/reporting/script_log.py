@@ -4,8 +4,6 @@ Every member executes a script, but only the one that answers it logs. The `Mete
 the messages back until it is certain that the script will not be executed again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable

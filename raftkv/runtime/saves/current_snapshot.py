@@ -3,8 +3,6 @@
 The member first waits as for a linearizable read. If that fails, there is no copy.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.errors import NotDone

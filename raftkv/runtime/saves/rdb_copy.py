@@ -3,8 +3,6 @@
 The copy lies in the data directory, in a file without a name. So nothing remains if the member or the process ends.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Final

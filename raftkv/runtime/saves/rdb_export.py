@@ -1,7 +1,5 @@
 """Has a child process make an RDB file of the newest snapshot, so that clients need not wait."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess
@@ -11,6 +9,7 @@ from typing import Final
 from raftkv.errors import NotDone
 from raftkv.portable.interpreter import module_command
 from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.redis.rdb.listpack import LengthForm
 from raftkv.runtime.member import Member
 from raftkv.storage.files import Files
 from raftkv.storage.snapshot_format import SnapshotFile
@@ -32,6 +31,7 @@ class RdbExport:
         output: int,
         *,
         server: TargetServer = "redis",
+        length_form: LengthForm | None = None,
         only_functions: bool = False,
         memory_bytes_max: int = 0,
         has_low_priority: bool = True,
@@ -42,6 +42,7 @@ class RdbExport:
         options = {
             "member_pid": os.getpid(),
             "server": server,
+            "length_form": length_form,
             "only_functions": only_functions,
             "memory_bytes_max": memory_bytes_max,
         }
@@ -58,7 +59,7 @@ class RdbExport:
 
     @property
     def is_running(self) -> bool:
-        """Also empties the pipe, which would block the process if it were full."""
+        """Whether the child still runs. Also empties the pipe, which would block the process if it were full."""
         is_running = self._process.poll() is None
         if not self._pipe.closed:
             self._messages += self._pipe.read() or b""

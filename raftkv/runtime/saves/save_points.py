@@ -4,8 +4,6 @@ Redis's `save` points decide, with two additions. A start and a failed command l
 later. And a pause follows each automatic save, which bounds their share of the CPU time.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 FIRST_SAVE_MS: Final = 60_000
@@ -23,7 +21,7 @@ class SavePoints:
         """Since when there is no dump. None: there is one."""
 
     def is_due(self, points: str, changes: int, now_ms: int) -> bool:
-        """`points`: the value of `save`. `changes`: since the last save."""
+        """Whether an automatic save should begin. `points`: the value of `save`. `changes`: since the last save."""
         if not points or now_ms < self._paused_until_ms:
             return False
         age_ms, numbers = now_ms - self._saved_ms, [int(word) for word in points.split()]

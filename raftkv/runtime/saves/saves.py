@@ -8,8 +8,6 @@ A failure never stops writes. But redis-cli exits with 0 after an error, and a b
 So a failed command sets it aside before it replies.
 """
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Callable
 from contextlib import closing
@@ -20,13 +18,14 @@ from typing import Final, Protocol
 import trio
 
 from raftkv.errors import NotDone
+from raftkv.net.threads import in_thread
 from raftkv.portable.resources import available_bytes, resident_bytes
 from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.redis.rdb.listpack import LengthForm
 from raftkv.runtime.member import Member
 from raftkv.runtime.saves.current_snapshot import CurrentSnapshot
 from raftkv.runtime.saves.rdb_export import RdbExport
 from raftkv.runtime.saves.save_points import SavePoints
-from raftkv.runtime.threads import in_thread
 from raftkv.settings import MIB
 from raftkv.storage.disk_space import ENOUGH_RESERVES, DiskSpace
 from raftkv.wire.visible import visible
@@ -62,6 +61,8 @@ class DumpFile(Protocol):
 
     def target_server(self) -> TargetServer: ...
 
+    def length_form(self) -> LengthForm | None: ...
+
     def make_room(self) -> DiskSpace:
         """Delete surplus old dumps, and return the space that is left."""
 
@@ -84,7 +85,10 @@ class _Superseded(Exception):
 
 @dataclass
 class Save:
-    """is_background: BGSAVE has asked for it. error: None until it has ended, and empty after a success."""
+    """One save of the dump file.
+
+    is_background: BGSAVE has asked for it. error: None until it has ended, and empty after a success.
+    """
 
     is_automatic: bool = False
     is_background: bool = False
@@ -225,7 +229,10 @@ class Saves:
         return path and f"The last good dump is {path}"
 
     async def _save(self, save: Save) -> None:
-        """Raises NotDone and OSError. A command takes its snapshot before any check, because remedies need one."""
+        """Take a snapshot, and write the dump file from it.
+
+        Raises NotDone and OSError. A command takes its snapshot before any check, because remedies need one.
+        """
         if save.is_automatic:
             if reason := self._replica.snapshots.code_obstacle():
                 raise NotDone(reason)
@@ -248,13 +255,18 @@ class Saves:
             raise NotDone(f"the disk has no room for a dump. Free at least {lacking_bytes // MIB + 1} MiB")
 
     async def _write(self, save: Save) -> None:
-        server = await in_thread(self.file.target_server)
+        server, length_form = await in_thread(self.file.target_server), await in_thread(self.file.length_form)
         output = await in_thread(self.file.begin)
         try:
             await self._until(lambda: not self._is_copying())
             limit_bytes = _free_memory_bytes(CHILD_BYTES) - HEADROOM_BYTES
             self._export = RdbExport(
-                self._member, output, server=server, memory_bytes_max=limit_bytes, has_low_priority=save.is_automatic
+                self._member,
+                output,
+                server=server,
+                length_form=length_form,
+                memory_bytes_max=limit_bytes,
+                has_low_priority=save.is_automatic,
             )
             with closing(self._export):
                 await self._watch_export(save)
@@ -300,7 +312,7 @@ class Saves:
 
 
 def _free_memory_bytes(needed_bytes: int) -> int:
-    """Raises NotDone if it is less than `needed_bytes`."""
+    """Return the free memory. Raises NotDone if it is less than `needed_bytes`."""
     free_bytes = available_bytes() - resident_bytes()
     if free_bytes < needed_bytes:
         raise NotDone(

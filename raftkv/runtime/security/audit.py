@@ -9,8 +9,6 @@ A member does not start if it cannot open the file. A thread writes it. If the d
 serving, and lines are lost. The next line that can be written says how many (`lost`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json
@@ -18,10 +16,10 @@ import threading
 from queue import SimpleQueue
 from typing import Any, Final
 
+from raftkv.addresses import host_of
 from raftkv.errors import ConfigError
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime import clock
-from raftkv.settings import host_of
 from raftkv.storage.files import NO_SPACE, Files
 
 QUEUE_MAX: Final = 10_000

@@ -4,8 +4,6 @@ Python decodes only the certificates of a peer and of trusted authorities. So a 
 the member's context, and the chain is followed through the names of the issuers.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ A new certificate is tried before it is used: this member does a handshake with 
 that does not fit, or a certificate that has ended, before a client does.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
@@ -128,7 +126,7 @@ class Certificates:
 
     @property
     def for_clients(self) -> ssl.SSLContext | None:
-        """None: no client can use TLS."""
+        """Return the TLS context of the client port. None: no client can use TLS."""
         return None if self.contexts is None or self._settings.clients == "off" else self.contexts.clients
 
     @property
@@ -138,12 +136,13 @@ class Certificates:
 
 
 def make_contexts(settings: TlsSettings) -> Contexts | None:
-    """None if TLS is off. Raises ConfigError if it is on, and the files are wrong."""
+    """Return the TLS contexts, or None if TLS is off. Raises ConfigError if it is on, and the files are wrong."""
     return None if settings.clients == settings.members == "off" else Contexts(settings)
 
 
 def context_for_asking(settings: Settings) -> ssl.SSLContext | Literal[False]:
-    """For connections of this member to the client ports of others. False: without TLS. Raises ConfigError."""
+    """Return the TLS context for connections of this member to the client ports of others. False: without TLS. Raises
+    ConfigError."""
     if settings.tls.clients == "off":
         return False
     context = _context(settings.tls, ssl.PROTOCOL_TLS_CLIENT)
@@ -197,7 +196,7 @@ def _reason(error: OSError, settings: TlsSettings) -> str:
 
 
 def _chain(context: ssl.SSLContext, settings: TlsSettings) -> list[Certificate]:
-    """Raises ConfigError if a handshake with `context` fails."""
+    """Return the certificate chain that `context` presents. Raises ConfigError if a handshake with `context` fails."""
     try:
         return chain_of(context, settings.cert_file)
     except ssl.SSLCertVerificationError as error:
@@ -207,7 +206,7 @@ def _chain(context: ssl.SSLContext, settings: TlsSettings) -> list[Certificate]:
 
 
 def check_names(certificate: Mapping[str, Any] | None, member_id: int, settings: Settings) -> None:
-    """Raises ProtocolError if this is no certificate of the member. Clients may have certificates of the same
+    """Raise ProtocolError if this is no certificate of the member. Clients may have certificates of the same
     CA, so a good signature is not enough. `member_id` may be ANYBODY."""
     names = [name.lower() for kind, name in (certificate or {}).get("subjectAltName", ()) if kind == "DNS"]
     wanted = f"member-{member_id}.{settings.cluster.name}".lower()

@@ -12,8 +12,6 @@ passwords. But a member must not spend 40 ms for each of 10,000 clients that rec
 A password from a file, a flag or an environment variable may be the password itself or such a hash.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re
@@ -23,8 +21,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
+from raftkv.addresses import host_of
 from raftkv.runtime import clock
-from raftkv.settings import host_of
 
 COST: Final = 14
 """The binary logarithm of scrypt's N: each check takes 16 MB and about 40 ms."""

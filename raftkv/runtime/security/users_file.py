@@ -2,17 +2,25 @@
 
     user app on #9f86d0... ~app:* resetchannels -@all +@read +@write
 
-Empty lines and lines that begin with # are ignored. A member also reads this file at each start, so that nobody can
-use a new cluster before its users exist, and so that edited lines take effect (`given_settings.py`).
+Empty lines and lines that begin with # are ignored. A member also reads this file at each start and reload, so that
+nobody can use a new cluster before its users exist, and so that edited lines take effect (`given_settings.py`).
 """
-
-from __future__ import annotations
 
 import re
 from pathlib import Path
 from typing import Final
 
-from raftkv.acl.rules import BadRule, Find, Unclosed, User, has_spaces, with_all_channels
+from raftkv.acl.rules import (
+    BYTES_MAX,
+    NAME_BYTES_MAX,
+    USERS_MAX,
+    BadRule,
+    Find,
+    Unclosed,
+    User,
+    has_spaces,
+    with_all_channels,
+)
 from raftkv.commands.replies import printable
 from raftkv.errors import InvalidRequest
 from raftkv.storage import text_files
@@ -46,6 +54,8 @@ def read(path: str, find: Find, *, all_channels: bool = False) -> dict[bytes, by
             wrong.append(f"{path}:{number} should start with user keyword followed by the username.")
         elif has_spaces(words[1]):
             wrong.append(f"{path}:{number}: username '{printable(words[1])}' contains invalid characters.")
+        elif len(words[1]) > NAME_BYTES_MAX:
+            wrong.append(f"{path}:{number}: the name of a user can have at most {NAME_BYTES_MAX} bytes.")
         elif words[1] in users:
             wrong.append(f"WARNING: Duplicate user '{printable(words[1])}' found on line {number}.")
         else:
@@ -56,6 +66,8 @@ def read(path: str, find: Find, *, all_channels: bool = False) -> dict[bytes, by
                 wrong.append(f"{path}:{number}: {_explained(error)}.")
             except Unclosed:
                 wrong.append(f"{path}:{number}: Unmatched parenthesis in selector definition.")
+    if len(users) > USERS_MAX or sum(len(name) + len(text) for name, text in users.items()) > BYTES_MAX:
+        wrong.append(f"{path}: a cluster can have {USERS_MAX} users with {BYTES_MAX >> 20} MiB of names and rules.")
     if wrong:
         raise BadUsersFile(" ".join(wrong))
     return users

@@ -1,7 +1,5 @@
 """Tells the operator when a version of an extension becomes active, or is active but not loaded."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftkv.machine.extensions import ActiveVersions, LoadedExtensions

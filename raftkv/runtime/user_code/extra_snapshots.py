@@ -9,8 +9,6 @@ and applies every entry in its log that gets committed (`raft/stopping.py`). At 
 as a snapshot (`replica/changes/recorder.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
@@ -21,7 +19,6 @@ from raftkv.machine.user_code import class_of, is_custom
 from raftkv.raft.stopping import has_entries_in_doubt, may_leave
 from raftkv.replica.replica import Replica
 from raftkv.runtime.member import Member
-from raftkv.runtime.user_code.source_check import SourceCheck
 
 PAUSE_MS: Final = 1000
 INTERVAL_MS_MIN: Final = 10_000
@@ -35,10 +32,9 @@ POLL_S: Final = 0.005
 
 
 class ExtraSnapshots:
-    def __init__(self, member: Member, source: SourceCheck, wake: Callable[[], None]) -> None:
+    def __init__(self, member: Member, wake: Callable[[], None]) -> None:
         """`wake`: has the event loop take a turn."""
         self._member = member
-        self._source = source
         self._wake = wake
         self._replica = member.replica
         self._snapshots = member.replica.snapshots
@@ -63,12 +59,9 @@ class ExtraSnapshots:
         kind = class_of(self._replica.machine)
         if kind.snapshot is StateMachine.snapshot or kind.restore is StateMachine.restore:
             return "the state machine has no snapshot() and restore()"
-        if self._source.is_unconfirmed:
-            return "the log was replayed with changed code, and SAVE has not confirmed the result"
         return ""
 
     def on_tick(self) -> None:
-        self._source.on_tick()
         now_ms, applied = self._member.now_ms(), self._replica.applied
         if self._user_index != self._seen_index or applied < self._seen_index:
             self._seen_index = self._user_index
@@ -91,7 +84,6 @@ class ExtraSnapshots:
         close_clients()  # their replies would need new entries
         await self._settle()
         close_links()
-        self._source.on_tick()
         reason = self.obstacle
         with trio.move_on_after(self._settings.stop_timeout_ms / 1000):
             if self._is_cheap and self._replica.applied and not reason:

@@ -1,6 +1,4 @@
-"""Imports the modules of extensions in a thread, because a large library would block the event loop."""
-
-from __future__ import annotations
+"""Imports modules in a thread at their first use, because a large library would block the event loop."""
 
 import importlib
 import sys

@@ -1,7 +1,5 @@
 """Tells the operator which options the state machine runs with (`machine/options.py`)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftkv.machine.options import Options, Values, as_flag

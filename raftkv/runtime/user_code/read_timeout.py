@@ -5,12 +5,10 @@ hit a write. So both threads compete for a lock: the reader when it is done, and
 reader that loses waits for the exception.
 """
 
-from __future__ import annotations
-
 import ctypes
 import threading
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Reply
@@ -21,15 +19,17 @@ TIMED_OUT: Final = (
     "ERR the read took longer than machine.read_timeout_ms and was interrupted; the member's log has its stack"
 )
 
-Result = TypeVar("Result")
-
 
 class _Interrupt(BaseException):
-    """Not an `Exception`, so that user code does not catch it by accident."""
+    """Ends a read that takes too long. It is not an `Exception`, so that user code does not catch it by accident."""
 
 
 class ReadTimedOut(Refused):
     pass
+
+
+def raise_in_thread(thread_id: int, kind: type[BaseException]) -> None:
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread_id), ctypes.py_object(kind))
 
 
 class RunningRead:
@@ -43,7 +43,7 @@ class RunningRead:
         """Return False if the read has ended, or was interrupted before."""
         if not self._outcome.acquire(blocking=False):
             return False
-        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread_id), ctypes.py_object(_Interrupt))
+        raise_in_thread(thread_id, _Interrupt)
         self._is_interrupted = True
         return True
 
@@ -65,15 +65,18 @@ class InterruptibleReads:
         self.running_for_client: RunningRead | None = None
         """The last read whose result could not reach the replicated state."""
 
-    def run_for_client(self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
+    def run_for_client[Result](self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
         def marked() -> Result:
             self.running_for_client = self.running
             return function(*arguments, **options)
 
         return self.run(marked) if self.running is None else function(*arguments, **options)
 
-    def run(self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
-        """Raises ReadTimedOut if the function is interrupted."""
+    def run[Result](self, function: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
+        """Call `function` so that another thread can interrupt it.
+
+        Raises ReadTimedOut if the function is interrupted.
+        """
         if self.running is not None:  # another read has called this one
             return function(*arguments, **options)
         running = RunningRead()

@@ -4,8 +4,6 @@ Only a signal ends a blocking system call, so this needs `raftkv serve`: an embe
 program. The watchdog decides when.
 """
 
-from __future__ import annotations
-
 import signal
 import traceback
 from types import FrameType

@@ -1,7 +1,5 @@
 """The fields of INFO about user code. The health rules and the metrics read them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.replies import printable
@@ -48,7 +46,7 @@ class UserCodeHealth:
         timers = timers_of(self._replica.machine)
         return {
             "code_versions": self.code.versions,
-            "code_source_hash": self._replica.system_machine.code_hash(self.code),
+            "code_source_hash": self.code.full_hash,
             "migration_failure": self._replica.machine_config.migration_failure,
             "timer_stuck_seconds": 0 if self._missed_ms is None else (now_ms - self._missed_since_ms) // 1000,
             "timer_failing_name": printable(timers.failing.encode()) if timers else "",

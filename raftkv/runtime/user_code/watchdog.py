@@ -1,13 +1,12 @@
-"""The watchdog thread of a member with user code: interrupts long reads, and logs where the event loop is stuck.
+"""The watchdog thread of a member with user code: interrupts long commands, and logs where the event loop is stuck.
 
-A write cannot be interrupted, because the members would stop it at different points. The same holds for a read whose
-result an entry uses or stores. The watchdog then logs what an operator needs to skip the entry.
+A write of a `Machine` can be interrupted, because only the leader executes it. Any other write cannot, because the
+members would stop it at different points. The same holds for a read whose result an entry uses or stores. The watchdog
+then logs what an operator needs to skip the entry.
 
 It measures time by counting its own checks, so a process that was suspended does not look stuck. Like every thread, it
 cannot run during a single long call in C.
 """
-
-from __future__ import annotations
 
 import shlex
 import sys
@@ -19,11 +18,14 @@ from types import FrameType
 from typing import Any, Final
 
 from raftkv.datadir.skip_entry import describe_entry
+from raftkv.machine.declared.executor import WriteInterrupted
 from raftkv.machine.declared.migrations import running_migration
+from raftkv.machine.interface import unwrapped
+from raftkv.machine.outcomes.draft import EntryDraft
 from raftkv.machine.user_code import is_custom
 from raftkv.replica.state import ReplicatedState
 from raftkv.runtime.member import Member
-from raftkv.runtime.user_code.read_timeout import InterruptibleReads, RunningRead
+from raftkv.runtime.user_code.read_timeout import InterruptibleReads, RunningRead, raise_in_thread
 from raftkv.runtime.user_code.transition_timeout import STALL_SHARE, interrupt_transition
 
 CHECK_MS: Final = 250
@@ -70,6 +72,7 @@ class Watchdog:
                 self._log_stuck()
             if blocked_ms >= STALL_SHARE * self._member.settings.raft.stall_ms_max:
                 interrupt_transition(self._thread_id, self._frame())
+                self._interrupt_write()
 
     def _frame(self) -> FrameType:
         return sys._current_frames()[self._thread_id]
@@ -89,6 +92,20 @@ class Watchdog:
                 self._member.log.error("read_interrupted", reason="it exceeded machine.read_timeout_ms", stack=stack)
                 return True
         return False
+
+    def _interrupt_write(self) -> None:
+        """Wait briefly for a moment at which a write of this member's `Machine` is in user code."""
+        for _ in range(CHECK_MS // RETRY_MS):
+            stack = stack_of(self._frame())  # first, because the write goes on while the source is read
+            frame = self._frame()
+            drafts = (each for each, _ in traceback.walk_stack(frame) if each.f_code is EntryDraft.write.__code__)
+            if not any(each.f_locals["self"].machine is unwrapped(self._member.replica.machine) for each in drafts):
+                return
+            if _is_interruptible(frame):
+                raise_in_thread(self._thread_id, WriteInterrupted)
+                self._member.log.error("write_interrupted", reason="it took most of raft.stall_ms_max", stack=stack)
+                return
+            self._stopping.wait(RETRY_MS / 1000)
 
     def _log_stuck(self) -> None:
         frame, member = self._frame(), self._member

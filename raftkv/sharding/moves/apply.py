@@ -3,8 +3,6 @@
 Each function returns the group's next table, or raises Refused.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,6 +11,7 @@ from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import Refused
 from raftkv.commands.replies import Error
 from raftkv.commands.slots import WHOLE_SLOT, DatabaseOwner
+from raftkv.machine.interface import Context
 from raftkv.redis import sharing
 from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Keyspace
@@ -59,9 +58,9 @@ def arrive(table: GroupTable, keyspace: Keyspace, change: Arrive) -> GroupTable:
 
 
 def check_may_take(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> None:
-    if owner.is_spread and _may_extend_reach(keyspace, move, owner):
+    if owner.is_sharded and _may_extend_reach(keyspace, move, owner):
         raise Refused(NOT_NOW)  # a prepared script would reach more keys than it has locked
-    if not owner.is_spread and move.database in keyspace.locks:
+    if not owner.is_sharded and move.database in keyspace.locks:
         raise Refused(NOT_NOW)  # commands in a whole database know no locks
     if keyspace.locks.has_everything:
         raise Refused(NOT_NOW)  # the source may have executed this flush, and taken newer keys
@@ -69,7 +68,7 @@ def check_may_take(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> None
 
 def _may_extend_reach(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> bool:
     """Whether keys arrive in a locked slot, or locked keys become part of a whole prefix (`redis/engine/reach.py`)."""
-    locked, before = keyspace.locks.of(move.database), keyspace.spread.get(move.database, owner)
+    locked, before = keyspace.locks.of(move.database), keyspace.sharded.get(move.database, owner)
     if owner.is_whole(move.prefix):
         return WHOLE_SLOT in locked.slots or any(owner.is_whole(key) != before.is_whole(key) for key in locked.keys)
     slots = {*locked.slots} - {WHOLE_SLOT}
@@ -77,20 +76,20 @@ def _may_extend_reach(keyspace: Keyspace, move: Move, owner: DatabaseOwner) -> b
 
 
 def at_target(
-    table: GroupTable, keyspace: Keyspace, sessions: Sessions, time_ms: int, change: Fill | Keep | Take
+    table: GroupTable, keyspace: Keyspace, sessions: Sessions, context: Context, change: Fill | Keep | Take
 ) -> GroupTable:
     if table.move is None or table.arrival is None or table.arrival.attempt != change.attempt:
         raise Refused(NOT_NOW)
     if isinstance(change, Take):
         check_may_take(keyspace, table.move, change.owner)
         keyspace.hidden.catalog = Catalog(change.catalog)
-        hidden_keys.take_over(keyspace, table.move.database, change.watch_version)
+        hidden_keys.take_over(keyspace, context, table.move.database, change.watch_version)
         owners = table.owners | {table.move.database: change.owner}
         return replace(table, owners=owners, arrival=None, has_had_keys=True)
     if change.chunk is not None:
-        chunks.unpack(change.chunk, keyspace.hidden, time_ms)
+        chunks.unpack(change.chunk, keyspace.hidden, context.time_ms)
     if isinstance(change, Keep):
         sharing.keep_scripts(keyspace, change.scripts)
         if change.sessions is not None:
-            sessions.merge(change.sessions, time_ms, adopts=not table.has_had_keys)
+            sessions.merge(change.sessions, context.time_ms, adopts=not table.has_had_keys)
     return table

@@ -16,8 +16,6 @@ of the database. Only the source does so, and so no slot ever has two owners::
 Every change can be repeated, and one that comes late has no effect.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.commands.slots import DatabaseOwner
@@ -28,7 +26,10 @@ from raftkv.sharding.table import Arrival, Attempt, Given, Natural
 
 
 class Give(msgspec.Struct, array_like=True, tag="give"):
-    """version: of the database, before this portion. names: all keys of the portion. None: it is the whole database."""
+    """The source gives up a portion.
+
+    version: of the database, before this portion. names: all keys of the portion. None: it is the whole database.
+    """
 
     move_id: Natural
     version: Natural
@@ -49,7 +50,10 @@ class End(msgspec.Struct, array_like=True, tag="end"):
 
 
 class Arrive(msgspec.Struct, array_like=True, omit_defaults=True, tag="arrive"):
-    """size_mb: of all keys that have yet to move, if the source has just estimated it (`room.py`)."""
+    """The target empties its hidden database for a new copy of a portion.
+
+    size_mb: of all keys that have yet to move, if the source has just estimated it (`room.py`).
+    """
 
     move_id: Natural
     arrival: Arrival
@@ -73,7 +77,10 @@ class Keep(msgspec.Struct, array_like=True, tag="keep"):
 
 
 class Take(msgspec.Struct, array_like=True, omit_defaults=True, tag="take"):
-    """catalog: that of the database, if it moves with this portion."""
+    """The target makes the keys of a portion visible, and owns it.
+
+    catalog: that of the database, if it moves with this portion.
+    """
 
     attempt: Attempt
     owner: DatabaseOwner

@@ -1,7 +1,5 @@
 """The events of moves, which each member derives from its table of groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -4,13 +4,13 @@ Both happen through the hidden database, which no command, deadline or eviction 
 for them the keys are the same. These functions run inside an entry, so they follow the rules of handlers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftkv.commands.shares import Share
+from raftkv.machine.interface import Context
 from raftkv.redis.engine.catalog import CATALOG_KEY, EMPTY_CATALOG
 from raftkv.redis.engine.database import Database, Keyspace
+from raftkv.redis.engine.versions import FORGOTTEN_PURGES_SINCE
 
 
 def give_up(keyspace: Keyspace, number: int, leaving: Share, names: Iterable[bytes] | None) -> None:
@@ -31,12 +31,14 @@ def give_up(keyspace: Keyspace, number: int, leaving: Share, names: Iterable[byt
         _carry(names, database, keyspace.hidden)
 
 
-def take_over(keyspace: Keyspace, number: int, watch_version: int) -> None:
+def take_over(keyspace: Keyspace, context: Context, number: int, watch_version: int) -> None:
     """Show the hidden keys. They come from a group with this `Watches.version`. A stamp of that group must not fit a
     watch that begins here."""
     database, hidden = keyspace.databases[number], keyspace.hidden
     keyspace.watches.version = max(keyspace.watches.version, watch_version)
     database.lost_watches.clear()  # nobody here has seen what happened to the keys elsewhere
+    if context.version >= FORGOTTEN_PURGES_SINCE:
+        keyspace.deliveries.forget_purges(number)
     if hidden.catalog.entries:
         database.catalog = hidden.catalog
     if database.values:
@@ -61,5 +63,7 @@ def drop(keyspace: Keyspace, number: int, gone: Share) -> None:
 
 def _carry(names: Iterable[bytes], source: Database, target: Database) -> None:
     keys = list(names)
+    protected = [*filter(source.protected.discard, keys)] if source.protected else []
     with source.handover(keys), target.handover(keys):
         target.put_all_in(*source.take_all_out(keys))
+    target.protected.put_all(protected)

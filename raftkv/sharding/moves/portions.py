@@ -4,8 +4,6 @@ A database has no index of slots. So the leader lists its keys once for the whol
 keys change (`Database.changed`). Methods that are generators yield after a few milliseconds of work.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, MutableMapping
 from functools import partial
@@ -42,7 +40,7 @@ class _SlotKeys:
 
 
 def _slot_in(keys: Share, name: bytes) -> int:
-    """-1: the key stays."""
+    """Return the slot of a key that moves, or -1 if the key stays."""
     return hash_slot(name) if name in keys else -1
 
 
@@ -76,7 +74,7 @@ class Portions:
 
     @property
     def is_valid(self) -> bool:
-        """False after FLUSHDB or SWAPDB."""
+        """Whether the database still notes its changed keys here. False after FLUSHDB or SWAPDB."""
         return self._database.changed is self._changed
 
     @property

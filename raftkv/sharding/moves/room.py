@@ -5,8 +5,6 @@ and clients go on writing, so the target also refuses the `Fill` that would brin
 stops before the target evicts keys or refuses its own clients. A forced move skips both checks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import suppress
 from itertools import islice

@@ -1,7 +1,5 @@
 """Which scripts a move has copied to its target. They go along, because the source may be removed afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftkv.redis.engine.script_store import ScriptStore

@@ -3,8 +3,6 @@
 Any session may have used a key of a portion, so all go along with each one. But each number is sent only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 

@@ -1,11 +1,10 @@
 """Executes the entries of `entries.py`. Each function returns the group's next table, or raises Refused."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.failures import NOT_NOW
 from raftkv.commands.refusals import DATABASE_OUT_OF_RANGE, Refused
 from raftkv.commands.replies import Error
@@ -13,7 +12,6 @@ from raftkv.commands.slots import slots_in
 from raftkv.machine.interface import Context
 from raftkv.redis.engine.catalog import Catalog
 from raftkv.redis.engine.database import Keyspace
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.moves import chunks, hidden_keys
 from raftkv.sharding.moves.apply import check_may_take
 from raftkv.sharding.recovery.entries import Abandon, Adopt, BeginRefill, Claim, LoseGroup, RecoveryChange, Refill
@@ -44,7 +42,7 @@ def execute(state: ShardState, table: GroupTable, context: Context, change: Reco
         case Abandon():
             return _abandon(table, keyspace, change.move_id)
         case Refill() | Claim():
-            return _refill(table, keyspace, context.time_ms, change)
+            return _refill(table, keyspace, context, change)
     if table.number == FIRST_GROUP and changed != table:
         return replace(changed, shared_index=context.index)
     return changed
@@ -103,7 +101,7 @@ def _abandon(table: GroupTable, keyspace: Keyspace, move_id: int) -> GroupTable:
     return replace(table, arrival=None, ended=MoveEnd(move.id, superseding(owner), reason))
 
 
-def _refill(table: GroupTable, keyspace: Keyspace, time_ms: int, change: Refill | Claim) -> GroupTable:
+def _refill(table: GroupTable, keyspace: Keyspace, context: Context, change: Refill | Claim) -> GroupTable:
     move_id, sender, count = change.step
     if table.shared_index < move_id:
         raise Refused(NOT_NOW)
@@ -119,9 +117,9 @@ def _refill(table: GroupTable, keyspace: Keyspace, time_ms: int, change: Refill 
         return table
     table = replace(table, arrival=Arrival(0, change.step, change.step))
     if isinstance(change, Claim):
-        return _claim(table, keyspace, move, change)
+        return _claim(table, keyspace, context, move, change)
     try:
-        chunks.unpack(change.chunk, keyspace.hidden, time_ms)
+        chunks.unpack(change.chunk, keyspace.hidden, context.time_ms)
     except MemoryError:
         raise
     except Exception:  # the chunk comes from a client, and must not stop the members
@@ -129,7 +127,7 @@ def _refill(table: GroupTable, keyspace: Keyspace, time_ms: int, change: Refill 
     return table
 
 
-def _claim(table: GroupTable, keyspace: Keyspace, move: Move, change: Claim) -> GroupTable:
+def _claim(table: GroupTable, keyspace: Keyspace, context: Context, move: Move, change: Claim) -> GroupTable:
     before = table.owner_of(move.database)
     unclaimed = {*slots_in(before.slots_of(move.source, move.prefix))}
     for slot in slots_in(change.slots):
@@ -139,5 +137,5 @@ def _claim(table: GroupTable, keyspace: Keyspace, move: Move, change: Claim) -> 
     owner = before.after_move(move.keys_in(change.slots), table.number)
     check_may_take(keyspace, move, owner)
     keyspace.hidden.catalog = Catalog(change.catalog)
-    hidden_keys.take_over(keyspace, move.database, keyspace.watches.version + WATCH_VERSION_GAP)
+    hidden_keys.take_over(keyspace, context, move.database, keyspace.watches.version + WATCH_VERSION_GAP)
     return replace(table, owners=table.owners | {move.database: owner}, has_had_keys=True)

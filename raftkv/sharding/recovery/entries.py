@@ -11,8 +11,6 @@ stands in for the source (`archive/refill.py`). So clients never see a slot befo
     target    Abandon       ends the move, and reports to group 1 as a source does after `End`
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from raftkv.commands.slots import DatabaseOwner, SlotRanges
@@ -35,14 +33,17 @@ class BeginRefill(msgspec.Struct, array_like=True, tag="begin refill"):
 
 
 class Refill(msgspec.Struct, array_like=True, tag="refill"):
-    """step: `Move.id`, a random number of the sender, and a count from 1 on. A repeated step has no effect."""
+    """The target puts restored keys into its hidden database.
+
+    step: `Move.id`, a random number of the sender, and a count from 1 on. A repeated step has no effect.
+    """
 
     step: Attempt
     chunk: MoveChunk
 
 
 class Claim(msgspec.Struct, array_like=True, tag="claim"):
-    """catalog: as in `Take`."""
+    """The target makes the restored keys visible, and owns their slots. catalog: as in `Take`."""
 
     step: Attempt
     slots: SlotRanges

@@ -7,16 +7,14 @@ Normally a group's slots change only by its own `Give` and `Take`, and there is 
   The slots that it had taken are empty. It reports both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.slots import DatabaseOwner
 from raftkv.machine.interface import Context
 from raftkv.redis.engine.versions import LOST_GROUPS_SINCE
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.moves import hidden_keys
 from raftkv.sharding.state import MissedMove, ShardState, keyspace_of
 from raftkv.sharding.table import GroupTable, superseding
@@ -38,7 +36,8 @@ def _is_missed(table: GroupTable, database: int, owner: DatabaseOwner) -> bool:
 
 
 def reconcile(state: ShardState, table: GroupTable, context: Context) -> GroupTable:
-    """`table` is about to replace that of `state`. Return the table to use."""
+    """Drop the keys that `table` gives to other groups, and settle a portion in transit whose move is over. `table` is
+    about to replace that of `state`. Return the table to use."""
     if context.version < LOST_GROUPS_SINCE:
         return table
     before = state.groups or GroupTable(table.number, {})
@@ -50,7 +49,7 @@ def reconcile(state: ShardState, table: GroupTable, context: Context) -> GroupTa
         owner = table.owner_of(move.database)
         if table.move is None or table.move.id != move.id or owner != known:
             if owner.share_of(table.number) & before.in_transit:
-                hidden_keys.take_over(keyspace_of(state), move.database, 0)
+                hidden_keys.take_over(keyspace_of(state), context, move.database, 0)
                 before = before.with_owners({move.database: returned})
             keyspace_of(state).hidden.clear()
             table = replace(table, given=None)

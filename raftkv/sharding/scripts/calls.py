@@ -1,7 +1,5 @@
 """Finds and replaces the script commands in a request, also inside transactions and internal wrappers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from itertools import groupby

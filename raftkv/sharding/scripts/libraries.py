@@ -5,8 +5,6 @@ would fail. So each member reports success once for a change that was made throu
 the same member fails, as in Redis. Only replies differ between members, and never the state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raftkv.commands.replies import OK, Reply
@@ -37,7 +35,7 @@ def confirmed(store: ScriptStore, argv: list[bytes], reply: Reply) -> Reply:
 
 
 def _action_of(argv: list[bytes]) -> bytes:
-    """Empty if the command changes no libraries."""
+    """Return how a command changes the libraries, such as b"load". Empty if it changes none."""
     if argv[0] == ADD_LIBRARIES:
         return ADD_LIBRARIES
     action = argv[1].lower() if argv[0].lower() == b"function" and len(argv) > 1 else b""

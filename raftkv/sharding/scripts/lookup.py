@@ -1,6 +1,7 @@
-"""Asks the shards for scripts. A lookup ends as soon as it has them all, so it waits for no unrelated shard."""
+"""Asks the shards for scripts. A lookup ends as soon as it has them all, so it waits for no unrelated shard.
 
-from __future__ import annotations
+EVAL caches its script only in the shard that runs it, but a later EVALSHA may name keys of any shard.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,7 +14,9 @@ from raftkv.wire.resp_values import error_in, value_of
 
 
 class Lookup:
-    """found: SHA-1 -> script.
+    """One search for scripts in all shards.
+
+    found: SHA-1 -> script.
     generation: the newest that this member knows. A shard with an older one has missed a flush.
     failure: set if a shard with keys has not answered. It may have the scripts that are missing.
     """

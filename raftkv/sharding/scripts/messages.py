@@ -3,8 +3,6 @@
 If each shard published them itself, one client's messages would take different links, and overtake each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 

@@ -1,6 +1,8 @@
-"""Follows the script cache through the commands of one client, and rewrites those that a shard could answer wrongly."""
+"""Follows the script cache through the commands of one client, and rewrites those that a shard could answer wrongly.
 
-from __future__ import annotations
+A shard may have only some of the cluster's scripts. So an EVALSHA whose shard may lack the script becomes an EVAL, and
+the reply to SCRIPT EXISTS comes from the scripts that were found in any shard.
+"""
 
 from collections.abc import Container, Hashable, Mapping
 from typing import Final
@@ -21,7 +23,9 @@ _CACHED_MIN: Final = SCRIPTS_BYTES_MAX // SCRIPT_BYTES_MAX
 
 
 class Rewrite:
-    """commands: the calls that change.
+    """The rewritten script commands of one client.
+
+    commands: the calls that change.
     answers: the cluster's replies to SCRIPT EXISTS and SCRIPT SHOW.
     texts: the script of each call that has a valid one.
     unknown: the EVALSHA calls whose script was not found.
@@ -43,7 +47,7 @@ class Rewrite:
         """(SHA-1, destination) of each EVAL so far. A long pipeline needs the text only once per destination."""
 
     def add(self, call: ScriptCall, trusted: Container[bytes]) -> None:
-        """`trusted`: the scripts for which an EVALSHA may rely on its shard."""
+        """Follow the next call. `trusted`: the scripts for which an EVALSHA may rely on its shard."""
         if not self._is_flushed:
             self.missed.update(sha for sha in call.shas if sha not in self._cache)
         if call.name == FLUSH and is_flush_mode(call.argv):
@@ -97,8 +101,8 @@ class Rewrite:
                 self._sent.add((sha, destination))
 
     def _destination_of(self, call: ScriptCall) -> Hashable | None:
-        """None: the call is invalid. A transaction counts by itself, because it may be aborted, and by keys, because a
-        move may split it."""
+        """Return a value that two calls share only if they reach the same script cache. None: the call is invalid. A
+        transaction counts by itself, because it may be aborted, and by keys, because a move may split it."""
         command = call.argv if call.envelope.shard is None else call.command
         route = self._placement.route_of(command, call.database)
         if isinstance(route, Error):
@@ -109,12 +113,12 @@ class Rewrite:
             return None
         is_crossing = route is Fanout.CROSS_SHARD
         if is_crossing:
-            self._groups[call] = self._placement.spread[call.database].group_of(keys[0])
+            self._groups[call] = self._placement.sharded[call.database].group_of(keys[0])
         elif isinstance(route, int):
             self._groups[call] = route
         if call.inner is None and not is_crossing:
             return route
-        return (call.position, *keys) if call.database in self._placement.spread else (call.position,)
+        return (call.position, *keys) if call.database in self._placement.sharded else (call.position,)
 
     def _compiles(self, sha: bytes, text: bytes) -> bool:
         try:

@@ -1,6 +1,7 @@
 """Commands and transactions that are atomic across groups, by two-phase commit in rounds.
 
     entries.py     the protocol
+    limits.py      its time and size limits
 
 At the client's member:
 
@@ -24,5 +25,5 @@ In each group:
     locking.py     commands wait at the leader for locked keys
     resolver.py    the leader finishes a round if the sequencer does not
 
-`unbatched/` has the protocol of release 0.4.0.
+`unbatched/` serves reads with locks when a group or the sequencer does not answer. Old logs also have its writes.
 """

@@ -3,8 +3,6 @@
 The leader sees to it that no other entry uses keys while they are locked (`locking.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import chain
 from math import inf
@@ -47,7 +45,7 @@ from raftkv.sharding.transactions.unbatched.entries import Decide, Prepare
 
 
 def execute(state: ShardState, machine: RedisMachine, context: Context, change: TransactionChange) -> Reply:
-    """`context`: that of this command alone."""
+    """Execute one change of the transaction table. `context`: that of this command alone."""
     table = state.transactions
     if isinstance(change, SubmitBatch):
         return NOT_PREPARED
@@ -146,7 +144,8 @@ def _store_effects(table: TransactionTable, change: StoreEffects) -> Reply:
 
 
 def _with_commands(prepare: PrepareRound, commands: Mapping[int, list[bytes]]) -> PrepareRound:
-    """`commands`: transaction -> the only command of its branch."""
+    """Return `prepare` with the commands of some branches replaced. `commands`: transaction -> the only command of its
+    branch."""
     if not commands:
         return prepare
     sub_batches = []

@@ -3,8 +3,6 @@
 A command whose keys are in several groups is split if it can be. Any other is executed on copies (`executor.py`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
@@ -45,14 +43,14 @@ class _Combined(msgspec.Struct):
 
 
 class Branches:
-    """has_copies: whether the sequencer executes a command on copies."""
+    """The commands of one request, divided by group. has_copies: whether the sequencer executes a command on copies."""
 
     def __init__(self, database: int, placement: Placement, executor: Executor, *, resp3: bool) -> None:
         self.has_copies = False
         self._executor = executor
         self._resp3 = resp3
         self.of_group: defaultdict[int, GroupCommands] = defaultdict(lambda: GroupCommands(KeySet(database)))
-        self._owner = placement.spread.get(database, NEVER_MOVED)
+        self._owner = placement.sharded.get(database, NEVER_MOVED)
         self._keys = placement.keys
         self._database = database
         self._places: list[Place | _Combined] = []
@@ -63,7 +61,8 @@ class Branches:
         self._places.append((argv, groups))
 
     def add_all(self, commands: list[list[bytes]], watched: list[WatchStamp], *, is_exec: bool) -> None:
-        """The database is spread. `is_exec`: whether the commands are a client's transaction."""
+        """Divide commands and watches of a sharded database among its groups. `is_exec`: whether the commands are a
+        client's transaction."""
         for stamp in watched:
             own = self.of_group[self._owner.group_of(stamp[1])]
             own.watched.append(stamp)

@@ -1,12 +1,10 @@
 """Finds the transactions of a round that would meet a limit, before the group votes for them.
 
 A commit cannot be undone, because other groups execute their parts. So the commands that can meet a limit run twice:
-first on a view of the keyspace, after those writes of the round on which they depend. The commit then repeats this run.
-The keys are locked, and a `Pin` fixes the time and the random numbers. If a transaction is left out after the vote, so
-are those that depend on it (`dependents_of`).
+first on a copy of the keyspace, after those writes of the round on which they depend. The commit then repeats this run.
+The keys are locked, and a `Pin` fixes the time, the random numbers and the limits. If a transaction is left out after
+the vote, so are those that depend on it (`dependents_of`).
 """
-
-from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -18,13 +16,13 @@ from raftkv.commands.command import Command
 from raftkv.commands.replies import Error
 from raftkv.machine.envelope import decode_envelope, name_in_effects, queued_in, unwrap
 from raftkv.machine.internal_commands import Pin, exec_command
-from raftkv.machine.undo import WRITES_UNDONE, UndoNeeded
+from raftkv.machine.undo import UndoNeeded
 from raftkv.redis.admission.check import is_light, needs_admission
-from raftkv.redis.admission.view import CommitView
+from raftkv.redis.admission.keyspace_copy import CommitCopy
 from raftkv.redis.engine.database import Keyspace
 from raftkv.redis.engine.limits import NOTHING_WRITTEN
 from raftkv.redis.engine.locks import KeySet, Locks, union
-from raftkv.redis.machine import run_in_view
+from raftkv.redis.machine import run_in_copy
 from raftkv.redis.pinning import next_pin
 from raftkv.redis.sharing import Libraries
 from raftkv.redis.transaction_reads import have_shared_limit
@@ -32,7 +30,7 @@ from raftkv.sharding.transactions.entries import AGAIN, GroupWork, Refusals, Rou
 
 
 class DryRun(msgspec.Struct):
-    """pinned: transaction -> the only command of its branch from now on."""
+    """The result of a dry run. pinned: transaction -> the only command of its branch from now on."""
 
     refusals: Refusals = {}
     pinned: dict[int, list[bytes]] = {}
@@ -41,42 +39,45 @@ class DryRun(msgspec.Struct):
 def dry_run(
     keyspace: Keyspace, database: int, branches: Sequence[RoundBranch], libraries: Libraries | None, *, units_max: float
 ) -> DryRun:
-    """`branches`: those that the group would accept. After `units_max` of work, the others wait for another round. The
-    work counts for the present entry."""
+    """On a copy of the keyspace, run the commands that can meet a limit, and the earlier ones that affect them.
+
+    `branches`: those that the group would accept. After `units_max` of work, the others wait for another round. The
+    work counts for the present entry.
+    """
     result = DryRun()
     planned = _plan(keyspace, database, branches)
     if not planned:
         return result
-    with closing(CommitView(keyspace, libraries)) as view:
+    with closing(CommitCopy(keyspace, libraries)) as keyspace_copy:
         for branch, commands, is_limited in planned:
-            # After a refusal, the view has half a transaction.
-            if result.refusals or view.entry_budget.units > units_max:
+            # After a refusal, the copy has half a transaction.
+            if result.refusals or keyspace_copy.entry_budget.units > units_max:
                 if is_limited:
                     result.refusals[branch.id] = AGAIN
                 continue
             envelope = decode_envelope(branch.commands[0])
             if (transaction := envelope.transaction()) is None:
                 for argv in commands:
-                    run_in_view(view, argv, database)
+                    run_in_copy(keyspace_copy, argv, database)
                 continue
-            pin = next_pin(view, keyspace.entry_random.getrandbits(63))
-            if (error := _run(view, database, commands, pin)) is not None:
+            pin = next_pin(keyspace_copy, keyspace.entry_random.getrandbits(63))
+            if (error := _run(keyspace_copy, database, commands, pin)) is not None:
                 result.refusals[branch.id] = error
             else:
                 envelope.argv = exec_command(transaction.commands, transaction.databases, [], pin)
                 result.pinned[branch.id] = envelope.encode()
-        keyspace.script_time_us = view.script_time_us  # these microseconds are reserved
-        keyspace.budget.add(view.entry_budget.units)
+        keyspace.script_time_us = keyspace_copy.script_time_us  # these microseconds are reserved
+        keyspace.budget.add(keyspace_copy.entry_budget.units)
     return result
 
 
-def _run(view: Keyspace, database: int, commands: list[list[bytes]], pin: Pin) -> str | None:
+def _run(keyspace_copy: Keyspace, database: int, commands: list[list[bytes]], pin: Pin) -> str | None:
     """Return the error of a transaction that meets a limit."""
     argv = exec_command(commands, dict.fromkeys(range(len(commands)), database), [], pin)
     try:
-        reply = run_in_view(view, argv, database)
+        reply = run_in_copy(keyspace_copy, argv, database)
     except UndoNeeded as needed:
-        return needed.undone.error.removesuffix(WRITES_UNDONE) + NOTHING_WRITTEN
+        return f"{needed.undone.reason} {NOTHING_WRITTEN}"
     return reply.text if isinstance(reply, Error) else None
 
 
@@ -94,7 +95,7 @@ def _plan(
         chosen = []
         for argv, is_limited in zip(reversed(commands), reversed(limited), strict=True):
             is_needed = is_limited or (bool(needed) and _has_hidden_effect(unwrap(argv)))
-            if is_needed or needed.overlap(_keys_of(keyspace, database, [argv], only_written=True), keyspace.spread):
+            if is_needed or needed.overlap(_keys_of(keyspace, database, [argv], only_written=True), keyspace.sharded):
                 chosen.append(argv)
                 needed.add(_keys_of(keyspace, database, [argv]))
         if chosen:
@@ -112,7 +113,7 @@ def _commands_of(branch: RoundBranch) -> list[list[bytes]]:
 
 
 def has_limit_without_cost(specs: Mapping[bytes, Command], commands: list[list[bytes]]) -> bool:
-    """Whether a transaction can meet a limit although its commands have no cost. A spread database refuses MOVE."""
+    """Whether a transaction can meet a limit although its commands have no cost. A sharded database refuses MOVE."""
     return have_shared_limit(specs, commands) or any(argv[0].lower() == b"move" for argv in commands)
 
 
@@ -134,7 +135,7 @@ def _can_meet_limits(keyspace: Keyspace, branch: RoundBranch, commands: list[lis
 
 def _keys_of(keyspace: Keyspace, database: int, commands: list[list[bytes]], *, only_written: bool = False) -> KeySet:
     databases = dict.fromkeys(range(len(commands)), database)
-    used = keyspace.registry.keys.keys_used(commands, databases, keyspace.spread, only_written=only_written)
+    used = keyspace.registry.keys.keys_used(commands, databases, keyspace.sharded, only_written=only_written)
     return union([KeySet(database), *used])
 
 
@@ -160,7 +161,7 @@ def dependents_of(
         if not is_left_out and not missing:
             continue
         commands = _commands_of(branch)
-        if is_left_out or missing.overlap(_keys_of(keyspace, database, commands), keyspace.spread):
+        if is_left_out or missing.overlap(_keys_of(keyspace, database, commands), keyspace.sharded):
             missing.add(_keys_of(keyspace, database, commands, only_written=True))
             if not is_left_out and any(_can_meet_limits(keyspace, branch, commands)):
                 yield branch.id

@@ -28,20 +28,18 @@ and a decision with a lower one is refused. So nobody has to remember aborted ro
 sends it again unless an entry names it (`replica/forwarding/forwarder.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import ClassVar, Final
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.replies import Error
 from raftkv.machine.envelope import commands_in
 from raftkv.machine.internal_commands import WatchStamp, exec_command
 from raftkv.redis.copies.copying import KeyCopy
 from raftkv.redis.engine.locks import KeySet, union
 from raftkv.redis.sharing import Libraries
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.table import Natural
 from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepare
 
@@ -87,7 +85,7 @@ class ReplyAddress(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class SubBatch(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """What one batch has for one group.
 
-    share: the slots that the member believes this group to have (`share_digest`).
+    share: the slots that the member believes this group to have (`slots_digest_of`).
     is_plain: whether no branch watches a key, calls a function, or has a command that may take long.
     packed: the branches. The sequencer passes them on unopened.
     """
@@ -185,8 +183,11 @@ class PrepareRound(msgspec.Struct, array_like=True, frozen=True, tag="prepare ro
 
 
 class VoteCopies(msgspec.Struct, array_like=True, frozen=True):
-    """refusals: the prepared transactions whose copies do not fit. memory_is_full: no effect may add data here.
-    admits_moves: except that of a command that only moves elements."""
+    """The copies of keys that a group sends with its vote.
+
+    refusals: the prepared transactions whose copies do not fit. memory_is_full: no effect may add data here.
+    admits_moves: except that of a command that only moves elements.
+    """
 
     copies: list[KeyCopy]
     refusals: Refusals
@@ -267,7 +268,10 @@ TransactionChange = RoundChange | Prepare | Decide | Commit | Abort | Resolve | 
 
 
 class Prepared(msgspec.Struct, array_like=True, frozen=True):
-    """time_ms: the running time of its entry. deadlines: those that a `Prepare` has taken from its watched keys."""
+    """A round or transaction that this group has prepared, and not finished yet.
+
+    time_ms: the running time of its entry. deadlines: those that a `Prepare` has taken from its watched keys.
+    """
 
     prepare: AnyPrepare
     time_ms: int
@@ -275,7 +279,10 @@ class Prepared(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ExecutedRound(msgspec.Struct, array_like=True, frozen=True):
-    """index: see `PrepareRound`. commands: how many of its commands this group has executed."""
+    """How far this group has executed a round.
+
+    index: see `PrepareRound`. commands: how many of its commands this group has executed.
+    """
 
     index: int
     left_out: list[int]

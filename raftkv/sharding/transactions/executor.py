@@ -3,8 +3,6 @@
 The transactions of a round are executed in its order on the same copies, so each one may depend on all before it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -38,7 +36,10 @@ _Transaction = dict[int, list[bytes]]
 
 
 class ExecutedCopies(msgspec.Struct):
-    """commands: group -> its `StoreEffects.commands`. units: about how many microseconds they are at each end."""
+    """The result of executing a round's writes on copies.
+
+    commands: group -> its `StoreEffects.commands`. units: about how many microseconds they are at each end.
+    """
 
     commands: dict[int, dict[int, list[bytes]]] = {}
     refusals: Refusals = {}
@@ -46,29 +47,29 @@ class ExecutedCopies(msgspec.Struct):
 
 
 class Executor:
-    def __init__(self, group: ReplicaContext) -> None:
-        self._group = group
+    def __init__(self, replica_context: ReplicaContext) -> None:
+        self._replica_context = replica_context
         self._scratch: Scratch | None = None
 
     @property
     def bytes_max(self) -> int:
-        return copy_bytes_max(self._group)
+        return copy_bytes_max(self._replica_context)
 
     @contextmanager
     def _loaded(self, database: int, copies: Iterable[KeyCopy], libraries: Libraries) -> Iterator[Scratch]:
-        group = self._group
-        time = self._group.state.time
-        keyspace = keyspace_of(group.state.system_machine)
+        replica_context = self._replica_context
+        time = self._replica_context.state.time
+        keyspace = keyspace_of(replica_context.state.system_machine)
         if self._scratch is None or self._scratch.registry is not keyspace.registry:
             self._scratch = Scratch(keyspace.registry, len(keyspace.databases))
         now = Context(
-            index=group.node.now_ms,
-            term=group.node.term,
+            index=replica_context.node.now_ms,
+            term=replica_context.node.term,
             time_ms=time.now_ms,
-            date_ms=time.now_ms + time.applied_date_ahead_ms + group.state.date_lag_ms,
-            date_lag_ms=group.state.date_lag_ms,
-            seed=group.random.getrandbits(63),
-            version=group.state.system_machine.version,
+            date_ms=time.now_ms + time.applied_date_ahead_ms + replica_context.state.date_lag_ms,
+            date_lag_ms=replica_context.state.date_lag_ms,
+            seed=replica_context.random.getrandbits(63),
+            version=replica_context.state.system_machine.version,
         )
         try:
             self._scratch.begin(keyspace, libraries, database, copies, now)
@@ -76,11 +77,13 @@ class Executor:
         finally:
             self._scratch.end()
             for name, error in now.exceptions:
-                group.report(name, error)
+                replica_context.report(name, error)
 
     def reader(self, command: list[bytes], database: int) -> Callable[[list[Reply]], Reply]:
         """Return a function that executes a read on the replies to COPYKEYS, with the libraries of this moment."""
-        return partial(self._read, command, database, libraries_of(keyspace_of(self._group.state.system_machine)))
+        return partial(
+            self._read, command, database, libraries_of(keyspace_of(self._replica_context.state.system_machine))
+        )
 
     def _read(self, command: list[bytes], database: int, libraries: Libraries, replies: list[Reply]) -> Reply:
         copies = [copy for each in replies for copy in decode_copies(value_of(each))]
@@ -94,9 +97,10 @@ class Executor:
         copies: list[KeyCopy],
         full_groups: Mapping[int, bool],
     ) -> ExecutedCopies:
-        """`transactions`: by id, in the order of their round. `full_groups`: see `Scratch.check_memory`."""
+        """Execute writing transactions on the copies, and return their effects. `transactions`: by id, in the order of
+        their round. `full_groups`: see `Scratch.check_memory`."""
         result = ExecutedCopies(refusals=dict.fromkeys(transactions, AGAIN))
-        keyspace = keyspace_of(self._group.state.system_machine)
+        keyspace = keyspace_of(self._replica_context.state.system_machine)
         outdated = _Outdated(keyspace.registry.keys)
         with self._loaded(database, copies, libraries_of(keyspace)) as scratch:
             copiers = defaultdict[int, Copier](partial(scratch.copier, self.bytes_max))
@@ -153,7 +157,10 @@ def _must_be_first(lookups: CommandKeys, branches: Iterable[list[Envelope]]) -> 
 
 
 class _Marked(msgspec.Struct):
-    """groups: that of each key. places: group -> where its branch has the command."""
+    """A command that is to be executed on copies.
+
+    groups: that of each key. places: group -> where its branch has the command.
+    """
 
     command: list[bytes]
     groups: dict[bytes, int] = {}

@@ -1,43 +1,42 @@
 """The time and size limits of transactions across groups. The times are listed from the shortest to the longest."""
 
-from __future__ import annotations
-
 from raftkv.redis.copies.copying import COPY_BYTES_MAX
 from raftkv.replica.part import ReplicaContext, Tick
 
 
-def together_ms_max(group: ReplicaContext) -> int:
+def together_ms_max(replica_context: ReplicaContext) -> int:
     """How long clients wait for each other in order to stay one batch."""
-    return group.settings.request_timeout_ms // 20
+    return replica_context.settings.request_timeout_ms // 20
 
 
-def vote_ms_max(group: ReplicaContext, last_vote_ms: int = 0) -> int:
+def vote_ms_max(replica_context: ReplicaContext, last_vote_ms: int = 0) -> int:
     """How long a round waits for a group. One that is always slow gets more time, or it could never take part."""
-    wanted_ms = max(group.settings.raft.election_timeout_ms_max, 2 * last_vote_ms)
-    return min(wanted_ms, group.settings.request_timeout_ms * 2 // 5)
+    wanted_ms = max(replica_context.settings.raft.election_timeout_ms_max, 2 * last_vote_ms)
+    return min(wanted_ms, replica_context.settings.request_timeout_ms * 2 // 5)
 
 
-def lock_ms_max(group: ReplicaContext) -> int:
-    """After this time, a leader resolves a lock by itself. So those who wait for the lock get no error."""
-    return group.settings.request_timeout_ms // 2
+def lock_ms_max(replica_context: ReplicaContext) -> int:
+    """Return the time after which a leader resolves a lock by itself, so that those who wait for the lock get no
+    error."""
+    return replica_context.settings.request_timeout_ms // 2
 
 
-def waited_too_long_ms(group: ReplicaContext, tick: Tick) -> int:
+def waited_too_long_ms(replica_context: ReplicaContext, tick: Tick) -> int:
     """A leader refuses the requests that it has held back since before this time. A little later, their members would
     give up with -UNKNOWN."""
-    return tick.timed_out_ms + group.settings.request_timeout_ms // 4
+    return tick.timed_out_ms + replica_context.settings.request_timeout_ms // 4
 
 
-def dry_run_ms_max(group: ReplicaContext) -> int:
+def dry_run_ms_max(replica_context: ReplicaContext) -> int:
     """How long a round waits for a group that has to run commands before it votes (`dry_run.py`)."""
-    return group.settings.stall_ms_max
+    return replica_context.settings.stall_ms_max
 
 
-def round_bytes_max(group: ReplicaContext) -> int:
+def round_bytes_max(replica_context: ReplicaContext) -> int:
     """The size of a batch or a round, unless it has only one transaction."""
-    return min(group.settings.entry_bytes_max, group.settings.message_bytes_max // 2)
+    return min(replica_context.settings.entry_bytes_max, replica_context.settings.message_bytes_max // 2)
 
 
-def copy_bytes_max(group: ReplicaContext) -> int:
+def copy_bytes_max(replica_context: ReplicaContext) -> int:
     """Copies, effects and a reply have to fit into a message together with their round."""
-    return min(COPY_BYTES_MAX, group.settings.message_bytes_max // 4)
+    return min(COPY_BYTES_MAX, replica_context.settings.message_bytes_max // 4)

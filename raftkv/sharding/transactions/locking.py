@@ -1,14 +1,13 @@
-"""Commands wait at the leader for keys that a transaction across groups has locked.
+"""Makes commands wait at the leader for keys that a cross-shard transaction has locked.
 
-The leader judges by its state and by the entries in flight, so followers need not check. Requests that wait are judged
-again when a lock has gone, the oldest first. A new round must not take keys that an older request waits for. So
-nobody starves. Other commands take no locks, and may overtake.
+A prepared transaction may still commit, so a SET of one of its keys must not run before the decision. The leader checks
+each request against the locks in its state and in the entries in flight, so followers need not check. Waiting requests
+are checked again when a lock has gone, the oldest first. A new round must not take keys that an older request waits
+for, so no request starves. Other commands take no locks, and may overtake.
 
 Keys that a transaction only reads stop no other read. A read of a key that it may write goes through the log, and so
 waits here like a write. The request of several clients waits as a whole, unless that takes long.
 """
-
-from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -36,7 +35,7 @@ from raftkv.sharding.transactions.limits import together_ms_max, waited_too_long
 
 
 class _Needs(NamedTuple):
-    """All that a request uses, and those of its commands that lock."""
+    """The keys that a request uses, and its prepare records, which take locks."""
 
     used: list[KeySet]
     prepares: list[AnyPrepare]
@@ -50,18 +49,19 @@ class _Proposed(NamedTuple):
 
 
 class Locking(Part):
-    def __init__(self, group: ReplicaContext, proposer: Proposer, sync_sender: LeaderSyncSender) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, proposer: Proposer, sync_sender: LeaderSyncSender) -> None:
+        super().__init__(replica_context)
         sync_sender.forgetting.append(self._forget)
         self._proposer = proposer
-        self._state = shard_state(group.state.system_machine)
+        self._state = shard_state(replica_context.state.system_machine)
         self._waiting: dict[Request, _Needs] = {}
         """The requests that wait for locks, oldest first."""
 
-        self._judged: dict[Request, _Needs] = {}
-        """The requests that are being judged again, unless the table of groups has changed since the last time."""
+        self._cached_needs: dict[Request, _Needs] = {}
+        """The cached needs of the requests that `poll` is checking again. Empty if the table of groups has changed
+        since the last check."""
 
-        self._judged_by = self._state.groups
+        self._cached_for = self._state.groups
 
         self._wanted = Locks()
         """The keys that the waiting requests need."""
@@ -70,12 +70,12 @@ class Locking(Part):
         """The slots that a move has reserved."""
 
         self._proposed: deque[_Proposed] = deque()
-        self._let_in: list[AnyPrepare] = []
+        self._admitted: list[AnyPrepare] = []
         """The prepare records of the entry that is being made. Deletions may get an entry before it."""
 
-        self._coming = Locks()
-        self._coming_writes = Locks()
-        """The keys of `_proposed` and `_let_in`: all of them, and those that may be written."""
+        self._pending_locks = Locks()
+        self._pending_write_locks = Locks()
+        """The keys of `_proposed` and `_admitted`: all of them, and those that may be written."""
 
         self._gathering: tuple[Move | None, Mapping[int, DatabaseOwner]] = None, {}
         """The cache of `_coming_owners`."""
@@ -87,39 +87,43 @@ class Locking(Part):
         return len(self._waiting)
 
     def reserve(self, slots: KeySet | None) -> None:
-        """A move waits until these slots have no locks. They get no new ones, until the next call."""
+        """Allow no new locks on these slots until the next call. Otherwise a move, which waits until they have none,
+        could starve."""
         self._leaving = Locks([slots] if slots else [])
         self._is_due = True
 
     def is_locked(self, keys: KeySet) -> bool:
+        """Whether any of these keys is locked, or will be by an entry in flight."""
         self._drop_applied()
-        return self._overlap((keyspace_of(self._state).locks, self._coming), [keys])
+        return self._overlap((keyspace_of(self._state).locks, self._pending_locks), [keys])
 
     def _overlap(self, locks: Sequence[Locks], used: list[KeySet]) -> bool:
-        spread = keyspace_of(self._state).spread
-        return any(each.overlap(keys, spread) for each in locks for keys in used)
+        sharded = keyspace_of(self._state).sharded
+        return any(each.overlap(keys, sharded) for each in locks for keys in used)
 
     # ---- judging
 
     def hold_back_writes(self, requests: list[Request]) -> None:
-        """Take out what must not go into the next entry."""
+        """Remove from `requests` those that conflict with a lock. They wait here, are split by client, or are
+        refused."""
         self._drop_applied()
         locks = keyspace_of(self._state).locks
-        if not (locks or self._coming or self._waiting or any(request.system for request in requests)):
+        if not (locks or self._pending_locks or self._waiting or any(request.system for request in requests)):
             return
+
         left = deque(requests)
         requests.clear()
         while left:
             request = left.popleft()
-            needs = self._judged.get(request) or self._needs_of(request)
+            needs = self._cached_needs.get(request) or self._needs_of(request)
             prepares = needs.prepares
             is_mixed = bool(prepares) and len(request.commands) > 1  # its commands may be in each other's way
             if not is_mixed and not self._is_blocked(request, needs):
                 requests.append(request)
                 for prepare in prepares:
-                    self._let_in.append(prepare)
-                    self._coming.add(prepare.used)
-                    self._coming_writes.add(prepare.written)
+                    self._admitted.append(prepare)
+                    self._pending_locks.add(prepare.used)
+                    self._pending_write_locks.add(prepare.written)
             elif self._may_wait_together(request):
                 self._hold(request, needs)
             elif request.clients > 1:
@@ -132,29 +136,32 @@ class Locking(Part):
                 self._hold(request, needs)
 
     def _is_blocked(self, request: Request, needs: _Needs) -> bool:
+        """Whether a request conflicts with a lock. A prepare record also yields to waiting requests and to a move. An
+        ordinary command may read a key that is locked only for reading."""
         keyspace = keyspace_of(self._state)
-        locks = keyspace.locks, self._coming
+        locks = keyspace.locks, self._pending_locks
         if needs.prepares:
             return self._overlap((*locks, self._wanted, self._leaving), needs.used)
         if not self._overlap(locks, needs.used):
             return False
-        if request.system or self._overlap((keyspace.write_locks, self._coming_writes), needs.used):
+        if request.system or self._overlap((keyspace.write_locks, self._pending_write_locks), needs.used):
             return True
         return self._overlap(locks, self._keys_of(request, only_written=True))
 
     def _may_wait_together(self, request: Request) -> bool:
-        """Whether all commands of a request may wait because one has to. raftkv's own may be those that unlock."""
+        """Whether all commands of a request may wait because one has to. System commands may not, because they may be
+        the ones that release the lock."""
         oldest = next(iter(self._state.transactions.prepared.values()), None)
-        locked_ms = 0 if oldest is None else self.group.state.time.now_ms - oldest.time_ms
-        waited_ms = self.group.node.now_ms - request.since_ms
-        return not request.system and max(locked_ms, waited_ms // 2) < together_ms_max(self.group)
+        locked_ms = 0 if oldest is None else self.replica_context.state.time.now_ms - oldest.time_ms
+        waited_ms = self.replica_context.node.now_ms - request.since_ms
+        return not request.system and max(locked_ms, waited_ms // 2) < together_ms_max(self.replica_context)
 
     def _hold(self, request: Request, needs: _Needs) -> None:
         assert request not in self._waiting
         self._waiting[request] = needs
         for keys in needs.used:
             self._wanted.add(keys)
-        if self not in self.group.awake:
+        if self not in self.replica_context.awake:
             self.wake()
 
     def _needs_of(self, request: Request) -> _Needs:
@@ -173,10 +180,11 @@ class Locking(Part):
         used_in = partial(keys.keys_used, request.commands, request.databases, only_written=only_written)
         if (coming := self._coming_owners()) and any(WHOLE_SLOT in each.slots for each in used_in(coming)):
             return [EVERYTHING]
-        return used_in(keyspace.spread)
+        return used_in(keyspace.sharded)
 
     def _coming_owners(self) -> Mapping[int, DatabaseOwner]:
-        """A `Take` may be on its way, after which scripts reach all keys of a prefix that is still spread."""
+        """Return database -> its owner after the move into this shard, if the move makes a sharded prefix whole. A
+        `Take` may be on its way, after which scripts reach all keys of that prefix."""
         table = self._state.groups
         if table is None or table.move is None or table.move.target != table.number:
             return {}
@@ -185,33 +193,35 @@ class Locking(Part):
         return self._gathering[1]
 
     def hold_back_reads(self, requests: list[Request]) -> None:
-        """Take out what must not be answered from the present state."""
+        """Remove the reads of write-locked keys from `requests`, and queue them as writes. Another shard may have
+        committed the transaction already, so this shard's value could be stale."""
         if not keyspace_of(self._state).write_locks:
             return
         for request in [*filter(self._finds_lock, requests)]:
             requests.remove(request)
             request.kind = WRITE
-            if self.group.node.role is Role.LEADER:
-                self.group.pending.writes.add(request)
+            if self.replica_context.node.role is Role.LEADER:
+                self.replica_context.pending.writes.add(request)
             else:
-                self.group.pending.requeue([request])
-            self.group.ask_turn()
+                self.replica_context.pending.requeue([request])
+            self.replica_context.ask_turn()
 
     def _finds_lock(self, request: Request) -> bool:
-        if request.share and request.commands[0][0] == LAST_CHANGE:  # it reports locks itself (`reading.py`)
+        if request.slots_digest and request.commands[0][0] == LAST_CHANGE:  # it reports locks itself (`reading.py`)
             return False
         return self._overlap([keyspace_of(self._state).write_locks], self._keys_of(request))
 
     def _drop_applied(self) -> None:
-        """The state has these locks by now. Or they never come, because the entry was not made."""
-        applied = self.group.state.applied
-        last_index = self.group.node.log.last_index
-        while self._let_in:
-            self._proposed.append(_Proposed(last_index, self._let_in.pop()))
+        """Forget the pending locks of entries that are applied. The state has these locks by now, or they never come,
+        because the entry was not made."""
+        applied = self.replica_context.state.applied
+        last_index = self.replica_context.node.log.last_index
+        while self._admitted:
+            self._proposed.append(_Proposed(last_index, self._admitted.pop()))
         while self._proposed and applied >= self._proposed[0].last_index:
             prepare = self._proposed.popleft().prepare
-            self._coming.remove(prepare.used)
-            self._coming_writes.remove(prepare.written)
+            self._pending_locks.remove(prepare.used)
+            self._pending_write_locks.remove(prepare.written)
             self._is_due = True
 
     # ---- requests that wait
@@ -220,16 +230,17 @@ class Locking(Part):
         self._is_due = True
 
     def poll(self) -> bool:
+        """Propose the waiting requests again if a lock may have gone. `hold_back_writes` keeps those still blocked."""
         self._drop_applied()
-        if self._waiting and self._is_due and self.group.may_propose and self._proposer.has_room:
+        if self._waiting and self._is_due and self.replica_context.may_propose and self._proposer.has_room:
             waiting = self._waiting
             self._waiting = {}
             self._wanted = Locks()
-            self._judged = waiting if self._state.groups is self._judged_by else {}
-            self._judged_by = self._state.groups
-            for requests in _in_entries(waiting, self.group.settings.entry_bytes_max):
+            self._cached_needs = waiting if self._state.groups is self._cached_for else {}
+            self._cached_for = self._state.groups
+            for requests in _in_entries(waiting, self.replica_context.settings.entry_bytes_max):
                 self._proposer.propose_requests(requests)
-            self._judged = {}
+            self._cached_needs = {}
             self._is_due = False
         return bool(self._waiting)
 
@@ -249,23 +260,23 @@ class Locking(Part):
 
     def on_role(self, entered: Sequence[Role]) -> None:
         if entered:
-            self.group.pending.requeue(self._take(list(self._waiting)))
+            self.replica_context.pending.requeue(self._take(list(self._waiting)))
             self._proposed = deque()
-            self._let_in = []
-            self._coming = Locks()
-            self._coming_writes = Locks()
+            self._admitted = []
+            self._pending_locks = Locks()
+            self._pending_write_locks = Locks()
 
     def on_tick(self, tick: Tick) -> None:
         if not all(_is_of_one_client(request) or self._may_wait_together(request) for request in self._waiting):
             self._is_due = True
-        for request in self.take_older_than(waited_too_long_ms(self.group, tick)) if self._waiting else ():
+        for request in self.take_older_than(waited_too_long_ms(self.replica_context, tick)) if self._waiting else ():
             oldest = next(iter(self._state.transactions.prepared.values()), None)
             what = "" if oldest is None else f" by a transaction that waits for group {oldest.prepare.decider}"
             _refuse(request, LOCK_TIMED_OUT.format(holder=what))
 
 
 def _owners_after_gathering(move: Move) -> Mapping[int, DatabaseOwner]:
-    """Return database -> its owner after the move, if this makes a spread prefix whole."""
+    """Return database -> its owner after the move, if this makes a sharded prefix whole."""
     after = move.before.after_move(move.keys_in(move.slots), move.target)
     is_gathered = after.prefixes and after.is_whole(move.prefix) and not move.before.is_whole(move.prefix)
     return {move.database: after} if is_gathered else {}
@@ -277,7 +288,7 @@ def _is_of_one_client(request: Request) -> bool:
 
 
 def _refuse(request: Request, error: Error) -> None:
-    """As a reply, because another member would only try again otherwise."""
+    """Give each command `error` as its reply. After `on_not_done`, a forwarding member would retry instead."""
     request.responder.on_replies([error] * len(request.commands), 0, len(request.commands))
 
 

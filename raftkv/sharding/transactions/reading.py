@@ -1,6 +1,8 @@
-"""A batch of reads across groups. It asks each group twice, and needs no entry (`redis/last_change.py`)."""
+"""A batch of reads across groups. It asks each group twice, and needs no entry (`redis/last_change.py`).
 
-from __future__ import annotations
+An MGET of keys in two groups must see one moment, but the groups answer at different times. The second round checks
+that no key has changed since the first.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable
@@ -56,13 +58,13 @@ class ReadBatch:
         on_conflict: Callable[[SplitRequest], None],
         on_silence: Callable[[SplitRequest], None],
     ) -> None:
-        self.began_ms = routes.group.node.now_ms
+        self.began_ms = routes.replica_context.node.now_ms
         self.is_over = self.has_conflict = False
         self._routes = routes
         self._requests = requests
         self._on_conflict = on_conflict
         self._on_silence = on_silence
-        self._system = routes.group.state.system_machine
+        self._system = routes.replica_context.state.system_machine
         self._users_index = self._system.users.index
         self._keys = defaultdict[int, list[bytes]](list)
         commands = defaultdict[int, list[list[bytes]]](list)
@@ -78,16 +80,16 @@ class ReadBatch:
         self.size_bytes = max(step.size_bytes for step in self._reads.values())
 
     def _step(self, group: int, commands: list[list[bytes]], cost: int = 0) -> Request:
-        """The owner checks a share much faster than keys. But during a move, shares are often outdated."""
+        """The owner checks a digest of slots much faster than keys. But during a move, digests are often outdated."""
         first = self._requests[0]
         table = shard_state(self._system).groups
         is_moving = table is None or table.move is not None
-        share = b"" if is_moving else first.placement.share(group, first.database)
+        slots_digest = b"" if is_moving else first.placement.slots_digest(group, first.database)
         databases = dict.fromkeys(range(len(commands)), first.database) if first.database else {}
         size_bytes = len(msgspec.msgpack.encode((commands, databases)))
         step = Request(READ, commands, databases, size_bytes, first.request.responder, INTERNAL, cost=cost)
         step.goes_alone = True
-        step.route = Step(group=group, placement=first.placement, share=share)
+        step.route = Step(group=group, placement=first.placement, slots_digest=slots_digest)
         return step
 
     def send(self) -> None:
@@ -95,10 +97,10 @@ class ReadBatch:
 
     def _plan(self) -> Plan[None]:
         first = yield self._reads
-        if not self._may_go_on(first):
+        if not self._may_continue(first):
             return
         second = yield {group: self._step(group, [last_change_command(keys)]) for group, keys in self._keys.items()}
-        if not self._may_go_on(second):
+        if not self._may_continue(second):
             return
         if any(value_of(index) > value_of(first[group][0])[0] for group, [index] in second.items()):
             self._take_locks()
@@ -107,7 +109,7 @@ class ReadBatch:
         for request, own in with_replies(self._requests, {group: replies[1:] for group, replies in first.items()}):
             request.answer(own)
 
-    def _may_go_on(self, replies: dict[int, list[Reply]]) -> bool:
+    def _may_continue(self, replies: dict[int, list[Reply]]) -> bool:
         if self._system.users.index != self._users_index or any(own[0] is OUTDATED for own in replies.values()):
             self._hand_over(SplitRequest.retry)
         elif any(unavailability_in(own[-1]) for own in replies.values()):
@@ -117,7 +119,7 @@ class ReadBatch:
         return not self.is_over
 
     def on_tick(self, tick: Tick) -> None:
-        if len(self._requests) > 1 and tick.now_ms - self.began_ms > vote_ms_max(self._routes.group):
+        if len(self._requests) > 1 and tick.now_ms - self.began_ms > vote_ms_max(self._routes.replica_context):
             self._separate()
 
     def _take_locks(self) -> None:

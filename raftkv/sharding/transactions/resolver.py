@@ -3,18 +3,16 @@
 `entries.py` has the entries. All of them may be repeated, so the leader keeps nothing that matters.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.replies import Reply
 from raftkv.raft.state import Role
 from raftkv.replica.part import Part, ReplicaContext, Tick
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.routing import Routing
 from raftkv.sharding.state import shard_state
 from raftkv.sharding.transactions.entries import Abort, AnyPrepare, Commit, Forget, Inquire, Resolve
@@ -28,10 +26,10 @@ INQUIRED_MAX: Final = 20_000
 
 
 class Resolver(Part):
-    def __init__(self, group: ReplicaContext, routing: Routing) -> None:
-        super().__init__(group)
+    def __init__(self, replica_context: ReplicaContext, routing: Routing) -> None:
+        super().__init__(replica_context)
         self._routing = routing
-        self._state = shard_state(group.state.system_machine)
+        self._state = shard_state(replica_context.state.system_machine)
         self._look_due_ms = self._forget_due_ms = 0
         self._inquired: set[int] = set()
         """The groups that have not answered their `Inquire` yet."""
@@ -48,7 +46,7 @@ class Resolver(Part):
             self._resolving = {}
 
     def on_tick(self, tick: Tick) -> None:
-        if self.group.node.role is not Role.LEADER or tick.now_ms < self._look_due_ms:
+        if self.replica_context.node.role is not Role.LEADER or tick.now_ms < self._look_due_ms:
             return
         self._look_due_ms = tick.now_ms + LOOK_INTERVAL_MS
         self._resolve_old(tick)
@@ -65,20 +63,20 @@ class Resolver(Part):
 
     def _resolve_old(self, tick: Tick) -> None:
         prepared = self._state.transactions.prepared
-        settings = self.group.settings
+        settings = self.replica_context.settings
         self._resolving = {id_: due_ms for id_, due_ms in self._resolving.items() if id_ in prepared}
-        age_ms_max = tick.now_ms - tick.timed_out_ms - settings.request_timeout_ms + lock_ms_max(self.group)
+        age_ms_max = tick.now_ms - tick.timed_out_ms - settings.request_timeout_ms + lock_ms_max(self.replica_context)
         for id_, each in prepared.items():
             is_gone = self._is_coordinator_gone(each.prepare)
             if id_ not in self._resolving:
-                if is_gone or self.group.state.time.now_ms - each.time_ms > age_ms_max:
+                if is_gone or self.replica_context.state.time.now_ms - each.time_ms > age_ms_max:
                     self._resolve(each.prepare)
             elif (due_ms := self._resolving[id_]) is not None and (is_gone or tick.now_ms >= due_ms):
                 self._finish(Commit(id_))
 
     def _is_coordinator_gone(self, prepare: AnyPrepare) -> bool:
-        node = self.group.node
-        links = self.group.links
+        node = self.replica_context.node
+        links = self.replica_context.links
         member = prepare.member
         first = node if self._routing.number == FIRST_GROUP else self._routing.remote_group(FIRST_GROUP)
         if prepare.is_orphaned_in(first.term):
@@ -98,7 +96,9 @@ class Resolver(Part):
         elif not (record := value_of(reply)):
             self._finish(Abort(prepare.id))
         elif prepare.commit_has_reply:  # the client's member may have just heard the decision, too, so it goes first
-            self._resolving[prepare.id] = self.group.node.now_ms + self.group.settings.raft.election_timeout_ms_max
+            self._resolving[prepare.id] = (
+                self.replica_context.node.now_ms + self.replica_context.settings.raft.election_timeout_ms_max
+            )
         else:
             left_out = record if isinstance(record, list) else []
             self._finish(Commit(prepare.id, left_out))

@@ -13,8 +13,6 @@ A group that has a dry run gets as much time as a long command. Otherwise its tr
 The sequencer keeps nothing that matters. If it fails, the leaders finish its rounds (`resolver.py`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
@@ -24,6 +22,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.replies import Reply
 from raftkv.raft.state import Role
 from raftkv.redis.copies.copying import KeyCopy
@@ -34,7 +33,6 @@ from raftkv.replica.forwarding.receiver import is_sent_again
 from raftkv.replica.part import Part, Tick
 from raftkv.replica.proposer import Proposer
 from raftkv.replica.request import Request
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import change_in, groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, StepResponder, run_plan, step_of, system_request
 from raftkv.sharding.state import keyspace_of, shard_state
@@ -86,7 +84,9 @@ _NEXT_PHASES: Final = {
 
 
 class _Round(msgspec.Struct, eq=False, kw_only=True):
-    """batches: the batches whose members wait for this round. work: their branches, by group.
+    """One two-phase commit, as the sequencer tracks it.
+
+    batches: the batches whose members wait for this round. work: their branches, by group.
     awaited: the groups whose votes are missing. prepared: the groups that have voted in time, and have locks.
     votes: group -> the transactions that it has refused. dry_runs: group -> whether it has one, if that was asked.
     due_ms: while STORING, when the round stops waiting for its groups. While COMMITTING, when the next round stops
@@ -133,11 +133,11 @@ class _Round(msgspec.Struct, eq=False, kw_only=True):
 
 class Sequencer(Part):
     def __init__(self, routes: Routes, proposer: Proposer, sync_sender: LeaderSyncSender) -> None:
-        super().__init__(routes.group)
+        super().__init__(routes.replica_context)
         sync_sender.forgetting.append(self._forget)
         self._routes = routes
         self._proposer = proposer
-        self._state = shard_state(self.group.state.system_machine)
+        self._state = shard_state(self.replica_context.state.system_machine)
         self._waiting: dict[Request, SubmitBatch] = {}
         self._round: _Round | None = None
         """The newest round, until it ends."""
@@ -168,7 +168,7 @@ class Sequencer(Part):
         return resolve is not None and self._round is not None and resolve.id == self._round.id and self._has_dry_run
 
     def poll(self) -> bool:
-        if self.group.may_propose:
+        if self.replica_context.may_propose:
             if (round_ := self._open_round) is not None:
                 self._advance(round_)
             while self._waiting and self._may_begin:
@@ -194,7 +194,9 @@ class Sequencer(Part):
             return False
         if number not in round_.dry_runs:
             round_.dry_runs[number] = has_dry_run(keyspace_of(self._state), round_.work[number])
-        return round_.dry_runs[number] and self.group.node.now_ms - round_.began_ms < dry_run_ms_max(self.group)
+        return round_.dry_runs[number] and self.replica_context.node.now_ms - round_.began_ms < dry_run_ms_max(
+            self.replica_context
+        )
 
     @property
     def has_round(self) -> bool:
@@ -202,11 +204,11 @@ class Sequencer(Part):
 
     @property
     def _may_begin(self) -> bool:
-        if self.group.is_winding_down:
+        if self.replica_context.is_winding_down:
             return False
         if self._round is None:
             return True
-        return self._round.phase is _Phase.COMMITTING and self.group.node.now_ms > self._round.due_ms
+        return self._round.phase is _Phase.COMMITTING and self.replica_context.node.now_ms > self._round.due_ms
 
     def _advance(self, round_: _Round) -> None:
         if round_.phase is _Phase.VOTING and self._has_waited_enough(round_):
@@ -227,9 +229,9 @@ class Sequencer(Part):
         batches = self._next_batches()
         first = next(iter(batches.values()))
         round_ = _Round(
-            id=self.group.random.getrandbits(62),
+            id=self.replica_context.random.getrandbits(62),
             fence=table.fence,
-            began_ms=self.group.node.now_ms,
+            began_ms=self.replica_context.node.now_ms,
             database=first.database,
             batches=batches,
             work=_work_of(batches),
@@ -252,9 +254,9 @@ class Sequencer(Part):
             return
         prepare = PrepareRound(
             id=round_.id,
-            member=self.group.node.id,
-            term=self.group.node.term,
-            index=self.group.state.applied,
+            member=self.replica_context.node.id,
+            term=self.replica_context.node.term,
+            index=self.replica_context.state.applied,
             fence=round_.fence,
             unfinished=unfinished,
             database=round_.database,
@@ -269,7 +271,7 @@ class Sequencer(Part):
     def _next_batches(self) -> dict[Request, SubmitBatch]:
         """Take the oldest batch, and those that can share its round."""
         oldest = next(iter(self._waiting.values()))
-        room_bytes = round_bytes_max(self.group)
+        room_bytes = round_bytes_max(self.replica_context)
         chosen = []
         for request, batch in self._waiting.items():
             is_alike = _kind_of(batch) == _kind_of(oldest)
@@ -285,7 +287,7 @@ class Sequencer(Part):
         self._unanswered.discard(number)
         has_voted = error_in(reply) is None
         if has_voted:
-            self._vote_ms[number] = self.group.node.now_ms - round_.began_ms
+            self._vote_ms[number] = self.replica_context.node.now_ms - round_.began_ms
         if has_voted and round_.phase is _Phase.VOTING:
             vote = value_of(reply)
             if round_.has_copies:
@@ -306,11 +308,12 @@ class Sequencer(Part):
         self.wake()
 
     def _has_waited_enough(self, round_: _Round) -> bool:
-        waited_ms = self.group.node.now_ms - round_.began_ms
+        waited_ms = self.replica_context.node.now_ms - round_.began_ms
         return not any(
             self._routes.has_leader(number)
             and (
-                waited_ms < vote_ms_max(self.group, self._vote_ms.get(number, 0)) or self._is_in_dry_run(round_, number)
+                waited_ms < vote_ms_max(self.replica_context, self._vote_ms.get(number, 0))
+                or self._is_in_dry_run(round_, number)
             )
             for number in round_.awaited
         )
@@ -336,8 +339,8 @@ class Sequencer(Part):
         round_.executed = transactions.keys() - result.refusals.keys()
         round_.unstored = set(result.commands)
         slowest_ms = max((self._vote_ms.get(number, 0) for number in round_.unstored), default=0)
-        wait_ms = vote_ms_max(self.group, slowest_ms) + result.units // _UNITS_PER_MS
-        round_.due_ms = self.group.node.now_ms + wait_ms
+        wait_ms = vote_ms_max(self.replica_context, slowest_ms) + result.units // _UNITS_PER_MS
+        round_.due_ms = self.replica_context.node.now_ms + wait_ms
         for number, commands in result.commands.items():
             self._routes.ask(number, StoreEffects(round_.id, commands), partial(self._on_stored, round_, number))
 
@@ -354,7 +357,7 @@ class Sequencer(Part):
     def _awaits_storing(self, round_: _Round) -> bool:
         if not round_.unstored or round_.has_store_failed:
             return False
-        has_time = self.group.node.now_ms < round_.due_ms or any(
+        has_time = self.replica_context.node.now_ms < round_.due_ms or any(
             self._is_in_dry_run(round_, number) for number in round_.unstored
         )
         return has_time and all(map(self._routes.has_leader, round_.unstored))
@@ -399,7 +402,7 @@ class Sequencer(Part):
         round_.enter(_Phase.DECIDING)
         decision = DecideRound(
             id=round_.id,
-            term=self.group.node.term,
+            term=self.replica_context.node.term,
             fence=round_.fence,
             groups=round_.prepared,
             left_out=list(round_.refusals),
@@ -407,7 +410,7 @@ class Sequencer(Part):
         own = system_request(groups_command(decision))
         own.responder = StepResponder(own, partial(self._on_decided, round_, decision))
         own.route = Step(group=FIRST_GROUP)
-        own.since_ms = self.group.node.now_ms
+        own.since_ms = self.replica_context.node.now_ms
         named = [
             replace(request, commands=[groups_command(verdict)], size_bytes=0, cost=0)
             for request, verdict in verdicts.items()
@@ -423,8 +426,8 @@ class Sequencer(Part):
             self._end(round_)  # it may still be committed, so the leaders resolve it
         elif value_of(replies[0]):
             round_.enter(_Phase.COMMITTING)
-            now_ms = self.group.node.now_ms
-            round_.due_ms = now_ms + min(now_ms - round_.began_ms, together_ms_max(self.group))
+            now_ms = self.replica_context.node.now_ms
+            round_.due_ms = now_ms + min(now_ms - round_.began_ms, together_ms_max(self.replica_context))
             run_plan(self._routes, self._commit(round_, decision))
         else:
             self._end(round_)
@@ -467,13 +470,13 @@ class Sequencer(Part):
     def on_role(self, entered: Sequence[Role]) -> None:
         if not entered:
             return
-        self.group.pending.requeue(self._take(lambda *_: True))
+        self.replica_context.pending.requeue(self._take(lambda *_: True))
         if (round_ := self._open_round) is not None:
             self._end(round_)
             self._abort(round_, round_.prepared)
 
     def on_tick(self, tick: Tick) -> None:
-        since_ms = waited_too_long_ms(self.group, tick)
+        since_ms = waited_too_long_ms(self.replica_context, tick)
         round_ = self._open_round
 
         def is_late(request: Request, _batch: SubmitBatch) -> bool:

@@ -1,7 +1,5 @@
 """One client's request whose keys are in several groups: its branches, and its answer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import Final
@@ -64,7 +62,7 @@ class SplitRequest:
     """
 
     def __init__(self, routes: Routes, request: Request, one_by_one: Plan[None] | None = None) -> None:
-        self._meter = routes.group.state.meter
+        self._meter = routes.replica_context.state.meter
         began_ns = self._meter.begin_long()
         self.request = request
         self.placement = routes.placement
@@ -86,7 +84,7 @@ class SplitRequest:
         """See `RoundBranch.libraries`."""
 
         if self.calls_functions:
-            self.libraries = keyspace_of(routes.group.state.system_machine).scripts.libraries_digest
+            self.libraries = keyspace_of(routes.replica_context.state.system_machine).scripts.libraries_digest
         self._branches = Branches(self.database, self.placement, routes.executor, resp3=request.responder.resp3)
         if self.is_flush:
             self._branches.add_to_each(contents.commands[0], self.placement.owners_for(request))
@@ -124,7 +122,7 @@ class SplitRequest:
         return exec_command(commands, databases, watched)
 
     def commands_for(self, group: int) -> list[list[bytes]]:
-        """See `RoundBranch.commands`."""
+        """Return the commands of a group's branch (`RoundBranch.commands`)."""
         commands = [self.exec_for(group, [])] if self._sends_exec else self.of_group[group].commands
         return [replace(decode_envelope(commands[0]), origin=self.origin).encode()] if self.origin else commands
 
@@ -135,7 +133,7 @@ class SplitRequest:
     # ---- the answer
 
     def answer(self, replies: Mapping[int, list[Reply]]) -> None:
-        """`replies`: group -> those to its `commands_for`."""
+        """Answer the request. `replies`: group -> those to its `commands_for`."""
         if self.is_pipeline:
             return self.answer_from_arrays(replies)
         only = {group: reply for group, [reply] in replies.items()}
@@ -145,9 +143,9 @@ class SplitRequest:
         return self.answer_from_arrays(only if self._sends_exec else replies)
 
     def answer_from_arrays(self, arrays: Mapping[int, Reply]) -> None:
-        """`arrays`: group -> the reply to its `exec_for`."""
+        """Join the groups' replies, and answer the request. `arrays`: group -> the reply to its `exec_for`."""
         began_ns = self._meter.begin_long()
-        replies = self._branches.joined(arrays, self._routes.group.random)
+        replies = self._branches.joined(arrays, self._routes.replica_context.random)
         self._count(self._commands)
         self._find_slow(joining_ns=self._meter.taken_ns(began_ns))
         if self.request.clients > 1:  # hot: their responder encodes all replies in one call
@@ -179,7 +177,7 @@ class SplitRequest:
         self._routes.retries.retry([self.request])
 
     def refuse(self, error: Error) -> None:
-        """It was certainly not executed."""
+        """Retry or refuse a request that was certainly not executed."""
         if error == OUTDATED:
             self.retry()
         elif self._one_by_one is not None:
@@ -190,7 +188,8 @@ class SplitRequest:
             give_replies(self.request.responder, [error])
 
     def tell_doubt(self, error: Error) -> None:
-        """It may have been executed."""
+        """Report an error after which the request may have been executed. A read is retried if the cluster was
+        unavailable."""
         request = self.request
         if (failure := unavailability_in(error)) is None:
             give_replies(request.responder, [error] * len(request.commands))
@@ -224,7 +223,7 @@ def watch_in_groups(routing: Routes, request: Request) -> Plan[None]:
     """WATCH needs no common moment. Each group counts for itself, so the reply has a stamp for each key."""
     argv = unwrap(request.commands[0])
     database = request.databases.get(0, 0)
-    groups = [*map(routing.placement.spread[database].group_of, argv[1:])]
+    groups = [*map(routing.placement.sharded[database].group_of, argv[1:])]
     pieces = split(argv, 1, groups)
     steps = {number: replace(step_of(request, Step()), commands=[piece]) for number, piece in pieces.items()}
     stamps: dict[int, Iterator[int]] = {}

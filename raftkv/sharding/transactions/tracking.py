@@ -5,8 +5,6 @@ group through the sequencer instead, and could overtake a subscription. So the m
 effect, once for each leader. A later failover needs nothing more, because it invalidates all caches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from raftkv.sharding.entries import groups_command

@@ -1,19 +1,17 @@
 """A batch of transactions that goes to the sequencer. It waits for its verdict, and for the replies of its groups."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import WRITE
 from raftkv.commands.failures import COMMIT_REPLY_LOST, decode_error, may_have_run
 from raftkv.commands.replies import Reply
 from raftkv.redis.admission.check import needs_admission
 from raftkv.redis.engine.locks import EVERYTHING, KeySet, union
 from raftkv.replica.part import Tick
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import groups_command
 from raftkv.sharding.scatter import Plan, Routes, Step, run_plan, system_request
 from raftkv.sharding.transactions.dry_run import has_limit_without_cost
@@ -44,10 +42,10 @@ class WriteBatch:
 
     def __init__(self, routes: Routes, requests: list[SplitRequest], number: int) -> None:
         assert requests
-        self.began_ms = self._progress_ms = routes.group.node.now_ms
+        self.began_ms = self._progress_ms = routes.replica_context.node.now_ms
         self._routes = routes
         self._number = number
-        self._system = routes.group.state.system_machine
+        self._system = routes.replica_context.state.system_machine
         self._requests = requests
         """From the verdict on, only the requests that are committed."""
 
@@ -93,15 +91,15 @@ class WriteBatch:
             first.has_watches or may_be_long or any(_may_be_refused(each, group) for each in requests.values())
         )
         received = None if group == routes.number else routes.remote_group(group).applied
-        address = ReplyAddress(routes.group.node.id, self._number, first.request.responder.resp3, received)
+        address = ReplyAddress(routes.replica_context.node.id, self._number, first.request.responder.resp3, received)
         if first.is_flush:
-            share = first.placement.share_of(group, first.request)
+            slots_digest = first.placement.slots_digest_for(group, first.request)
             read = KeySet(first.database)
             written = EVERYTHING
         else:
-            share = first.placement.share(group, first.database)
+            slots_digest = first.placement.slots_digest(group, first.database)
             read, written = self._keys_in(group, requests.values())
-        return GroupWork(read, written, [SubBatch(address, share, is_plain, msgspec.msgpack.encode(branches))])
+        return GroupWork(read, written, [SubBatch(address, slots_digest, is_plain, msgspec.msgpack.encode(branches))])
 
     def _keys_in(self, group: int, requests: Iterable[SplitRequest]) -> tuple[KeySet, KeySet]:
         """Return `GroupWork.read` and `GroupWork.written`."""
@@ -117,7 +115,7 @@ class WriteBatch:
             read.append(own.used)
             if each.request.kind is WRITE:
                 databases = dict.fromkeys(range(len(own.commands)), database)
-                written += keys.keys_used(own.commands, databases, each.placement.spread, only_written=True)
+                written += keys.keys_used(own.commands, databases, each.placement.sharded, only_written=True)
         return union(read), union(written)
 
     # ---- the verdict
@@ -164,7 +162,7 @@ class WriteBatch:
             self._on_progress()
 
     def _on_progress(self) -> None:
-        self._progress_ms = self._routes.group.node.now_ms
+        self._progress_ms = self._routes.replica_context.node.now_ms
         self._has_news = True
         if self._expected is not None and not self._owing():
             self._answer()
@@ -187,7 +185,7 @@ class WriteBatch:
                 request.tell_doubt(COMMIT_REPLY_LOST.format(group=missing[0]))
 
     def on_tick(self, tick: Tick) -> None:
-        if self._expected is None or tick.now_ms - self.began_ms < together_ms_max(self._routes.group):
+        if self._expected is None or tick.now_ms - self.began_ms < together_ms_max(self._routes.replica_context):
             return
         lost = [group for group in self._owing() if self._progress_ms < self._timed_out_ms(group, tick)]
         if lost or self._has_news:
@@ -201,4 +199,4 @@ class WriteBatch:
         timed_out_ms = tick.timed_out_ms
         if group != routes.number and routes.remote_group(group).gap_ms < self.began_ms:
             timed_out_ms = routes.remote_group(group).timed_out_ms(tick)
-        return timed_out_ms - lock_ms_max(routes.group)
+        return timed_out_ms - lock_ms_max(routes.replica_context)

@@ -1,14 +1,22 @@
 // Requests to the page's own member. `web/console.py` answers them.
 
-const PATIENCE_MS = { login: 7000, state: 7000, "top-keys": 20000 }; // a member waits some seconds for the others
+// A member that hangs keeps the connection. Without a limit, this page would go on saying that all is well.
+const PATIENCE_MS = 7000; // a member waits some seconds for the others
+
+// These can take minutes, so they have no limit of their own. They fail when another request, such as a refresh, times out.
+const LONG = new Set(["backup", "top-keys", "transfer"]);
+let hang = new AbortController();
 
 export class LoginNeeded extends Error {}
 export class NoAnswer extends Error {}
 
 export async function ask(path, body) {
-  if (!sessionStorage.token && path !== "login") throw new LoginNeeded("log in first");
+  const { token } = sessionStorage;
   const { answer, text } = await send(path, body);
-  if (answer.status === 401) throw new LoginNeeded(reasonOf(answer, text));
+  if (answer.status === 401) {
+    if (path !== "login" && sessionStorage.token === token) delete sessionStorage.token;
+    throw new LoginNeeded(reasonOf(answer, text));
+  }
   if (!answer.ok) throw new Error(reasonOf(answer, text));
   return JSON.parse(text);
 }
@@ -20,13 +28,15 @@ export async function logIn(login) {
 
 async function send(path, body) {
   const options = { method: body ? "POST" : "GET", headers: { "X-Raftkv-Token": sessionStorage.token ?? "" }, body: JSON.stringify(body) };
-  // A member that hangs keeps the connection. Without a limit, this page would go on saying that all is well.
-  if (PATIENCE_MS[path]) options.signal = AbortSignal.timeout(PATIENCE_MS[path]);
+  options.signal = LONG.has(path) ? hang.signal : AbortSignal.timeout(PATIENCE_MS);
   try {
     const answer = await fetch(`/api/${path}`, options);
     return { answer, text: await answer.text() };
   } catch {
-    throw new NoAnswer(options.signal?.aborted ? "this member hangs, or is busy" : "this member does not answer");
+    if (!options.signal.aborted) throw new NoAnswer("this member does not answer");
+    hang.abort();
+    hang = new AbortController();
+    throw new NoAnswer("this member hangs, or is busy");
   }
 }
 

@@ -9,6 +9,8 @@ import { age, clockTime } from "./numbers.js";
 import { showTiles } from "./tiles.js";
 import { showCommands, showSlow, showTypes } from "./usage.js";
 
+const FILLED = ["stale", "problems", "tiles", "chart-gaps", "loads", "upgrade", "members", "top-keys", "events", "slow", "commands", "types"];
+
 const known = new Map(); // id -> member, as it has answered last: a dead member had a past, too
 let last; // the newest state, and when it arrived by the browser's clock
 
@@ -37,7 +39,7 @@ export function show(state) {
 // The page's own member has sent no state. `reason`: why.
 export function showStale(reason) {
   setHealth("bad", reason);
-  if (!last || byId("board").hidden) return;
+  if (!last) return;
   const { state, groups, atS } = last;
   const staleS = Date.now() / 1000 - atS;
   const { id, address } = state.members.find((member) => member.id === state.asked);
@@ -45,7 +47,7 @@ export function showStale(reason) {
   byId("stale").hidden = false;
   update(byId("stale"), [
     element("strong", {}, `Member ${id} (${address}) has sent no figures since ${clockTime(atS)}. Those below are ${age(staleS)} old.`),
-    element("p", {}, reason),
+    element("p", {}, ...withCode(reason)),
     element("p", {}, ...otherDashboards(state)),
   ]);
   const silent = (member) => (member.id === id ? { id, address, error: reason } : member);
@@ -54,9 +56,12 @@ export function showStale(reason) {
   showWithAges(state, groups, staleS);
 }
 
+// Also removes all text about the cluster, because the next user may have other permissions.
 export function hideBoard() {
   byId("board").hidden = byId("stale").hidden = byId("backup").hidden = byId("logout").hidden = true;
-  byId("top-keys").replaceChildren(); // the next user may have other permissions
+  for (const id of FILLED) byId(id).replaceChildren();
+  known.clear();
+  last = undefined;
 }
 
 function otherDashboards({ asked, members }) {
@@ -96,7 +101,7 @@ function groupsOf(state) {
 
 export function setHealth(kind, text) {
   byId("health").className = kind;
-  update(byId("health"), [new Text(text)]);
+  update(byId("health"), [element("span", {}, ...withCode(text))]);
   document.title = `${kind === "good" ? "" : "! "}raftkv`;
 }
 

@@ -6,6 +6,7 @@ import { age, clockTime, short, sum, time } from "./numbers.js";
 const SHOWN_S = [60, 120, 240, 600]; // half of each is a round time, too
 const HISTORY_S = SHOWN_S.at(-1);
 const STEP_S = 2; // as in RAFT.HISTORY
+const INTERVAL_S_MAX = STEP_S + 1; // of a member that runs: its times are whole seconds
 const LATE_S = 10; // members that start together differ by less
 const WIDTH = 600;
 const HEIGHT = 170;
@@ -28,9 +29,10 @@ export function showCharts(members, nowS, isStale) {
   update(byId("chart-gaps"), [new Text(`The charts lack ${gaps.join(", and ")}.`)]);
 }
 
+// In a longer interval, the member was stalled or frozen. Its figures must not fill the time in which it did nothing.
 function remember({ id, history }, nowS) {
   const fresh = history.map(([endS, commands, writeUs, readUs], place) =>
-    ({ startS: history[place - 1]?.[0] ?? endS - STEP_S, endS, commands, writeUs, readUs }));
+    ({ startS: Math.max(history[place - 1]?.[0] ?? endS - STEP_S, endS - INTERVAL_S_MAX), endS, commands, writeUs, readUs }));
   const kept = (histories.get(id) ?? []).filter(({ endS }) => endS >= nowS - HISTORY_S && endS <= (fresh[0]?.endS ?? Infinity));
   histories.set(id, [...kept, ...fresh.filter(({ endS }) => endS > (kept.at(-1)?.endS ?? 0))]);
 }

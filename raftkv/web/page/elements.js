@@ -19,14 +19,14 @@ export function table(heads, rows) {
       if (heads[place].text) made.dataset.label = heads[place].text;
       return made;
     });
-    return element("tr", { key: cells[0].textContent }, ...cells);
+    return element("tr", { key: cells[0].textContent, tabIndex: -1 }, ...cells);
   });
   const head = element("tr", {}, ...heads.map((each, place) => cell("th", each.text, place)));
   return element("div", { className: "scroll" }, element("table", {}, element("thead", {}, head), element("tbody", {}, ...lines)));
 }
 
 export const column = (text, number = false) => ({ text, number });
-export const empty = (text) => element("p", { className: "empty" }, text);
+export const empty = (...content) => element("p", { className: "empty" }, ...content);
 export const marked = (colour, text) => element("span", { className: colour && `badge ${colour}` }, text);
 export const withCode = (text) => text.split("`").map((part, place) => (place % 2 ? element("code", {}, part) : part));
 

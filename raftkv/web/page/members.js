@@ -25,13 +25,14 @@ export function showMembers(state, groups) {
   update(byId("members"), groups.flatMap((group) => [...(groups.length > 1 ? [heading(group)] : []), membersTable(state, group)]));
 }
 
-function heading({ number, databases, slots, moving, leaderId }) {
+function heading({ number, databases, slots, moving, members, leaderId }) {
   const owned = [
     databases.length && `${databases.length === 1 ? "database" : "databases"} ${ranges(databases)}`,
     ...slots.map(describeSlots),
   ].filter(Boolean).join("; ") || "no database";
   return element("h3", {}, `Shard ${number}`, element("span", { className: "soft" }, owned),
-    leaderId ? element("span", { className: "soft" }, `member ${leaderId} leads`) : element("span", { className: "badge bad" }, "no leader"),
+    leaderId ? null : marked("bad", "no leader"),
+    members.some(({ id, status }) => id === leaderId && status) ? element("span", { className: "soft" }, `member ${leaderId} leads`) : null,
     moving && element("span", { className: "badge warn" }, `${placed(moving)} comes from shard ${moving.from}: ${percentOf(moving)} %`));
 }
 

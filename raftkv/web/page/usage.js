@@ -8,8 +8,7 @@ const OWN_COMMANDS = /^(raft\.|(info|slowlog|latency|hello|ping|client|command|c
 const fields = (text) => Object.fromEntries(text.split(",").map((pair) => pair.split("=")));
 
 export function showSlow(alive, nowS) {
-  const all = alive.flatMap((member) => member.slow).filter((each) => !OWN_COMMANDS.test(each.words[0]));
-  const rows = all.sort((a, b) => b.unix_s - a.unix_s).slice(0, 8).map((each) => [
+  const rows = alive.flatMap((member) => member.slow).sort((a, b) => b.unix_s - a.unix_s).slice(0, 8).map((each) => [
     element("code", { title: each.client ? `client ${each.client}` : "" }, each.words.join(" ").slice(0, 120)),
     time(each.duration_us),
     element("span", { className: "soft" }, `${age(nowS - each.unix_s)} ago`),
@@ -67,6 +66,6 @@ export function showTopKeys({ hot, big, gaps }) {
     element("div", { className: "columns" },
       list("Hot keys", hot, ["Reads", "Writes"], (each) => [rate(each.reads_per_s), rate(each.writes_per_s)]),
       list("Big keys", big, ["Type", "Size"], (each) => [each.type, bytes(each.size_bytes)])),
-    ...gaps.map((gap) => element("p", { className: "empty" }, "Incomplete: ", ...withCode(gap))),
+    ...gaps.map((gap) => empty("Incomplete: ", ...withCode(gap))),
     empty(`Sampled at ${clockTime(Date.now() / 1000)}.`));
 }

@@ -1,7 +1,5 @@
 """``raftkv-server`` reads arguments and files as real servers do."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from contextlib import contextmanager
@@ -24,7 +22,6 @@ from tests.support.server_programs import server_program
 pytestmark = pytest.mark.long
 
 NEWER_SERVERS = [pytest.param(name, marks=pytest.mark.deep) for name in ("redis8", "valkey")]
-REFUSED_DEFAULTS = {"valkey": {"hide-user-data-from-log": "the log may name keys", "log-format": "must be one of"}}
 
 VALUES = {
     "masterauth": ["plain", "two words", "", "it's", 'a"b', "#1", "back\\slash", "tab\there", "größe", "--hz"],
@@ -146,18 +143,17 @@ def test_random_arguments_mean_the_same(kind, tmp_path, monkeypatch):
 
 @pytest.mark.processes
 @pytest.mark.parametrize("kind", ["redis-server", *NEWER_SERVERS])
-def test_every_name_is_accepted_with_its_default_or_refused_with_a_reason(kind, tmp_path, monkeypatch):
+def test_every_name_is_accepted_with_its_default(kind, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     defaults = values_in_real_server(kind, [])
-    for name, reason in REFUSED_DEFAULTS.get(kind, {}).items():
-        with pytest.raises(BadDirective, match=reason):
-            translate(DirectiveReader([f"--{name}", defaults.pop(name)]).read(), {})
     Path("redis.conf").write_text("".join(f'{name} "{value}"\n' for name, value in defaults.items()))
     with ServerProcess(tmp_path, file="redis.conf") as server:
         server.wait_until_ready()
         different = {name for name, value in defaults.items() if server.ask(f"config get {name}")[1] != value.encode()}
-        assert different == {"port", "proto-max-bulk-len", "tls-protocols"}
-        assert bool(server.events("directives_without_effect")) == (kind == "valkey"), "it has other defaults"
+        of_valkey = {"hide-user-data-from-log", "log-format"} if kind == "valkey" else set()
+        assert different == {"port", "proto-max-bulk-len", "tls-protocols", *of_valkey}
+        log = server.log.read_text("utf-8")  # no JSON, with Valkey's log-format
+        assert ("directives_without_effect" in log) == (kind == "valkey"), "it has other defaults"
 
 
 @pytest.mark.processes

@@ -1,7 +1,5 @@
 """From redis-server's arguments and files to the settings of a member."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex
@@ -175,6 +173,14 @@ def test_only_values_other_than_redis_defaults_are_listed_as_without_effect():
         ("cluster-enabled yes", "client-routing"),
         ("tls-port 6380", "tls-clients"),
         ("tls-key-file-pass hunter2", "must not have a password"),
+        ("tls-alt-key-file-pass hunter2", "must not have a password"),
+        ("tls-alt-cert-file other.pem", "tls-cert-file"),
+        ("tls-expected-peer-name db.example.com", "tls-member-names"),
+        ("tls-groups X25519", "OpenSSL chooses"),
+        ("preload-file rdb:/a.rdb", "raftkv import"),
+        ("maxclients-reserved 5", "no connections are reserved"),
+        ("client-default-resp 3", "HELLO 3"),
+        ("role readers +@read", "ACL SETUSER"),
         ("unixsocket redis.sock", "connect to the port"),
         ("port 0", "Give a port"),
         ("port 70000", "between 0 and 65535"),
@@ -254,3 +260,45 @@ def test_a_password_that_everybody_can_read_gets_a_warning(line, warnings):
     Path("redis.conf").write_text(line)
     Path("redis.conf").chmod(0o644)
     assert len(list(exposed_settings_file("redis.conf"))) == warnings
+
+
+def test_one_start_names_every_refused_line_in_order():
+    lines = [
+        "daemonize yes",
+        "hz 10",
+        "rename-command A B",
+        "nonsense 1",
+        'requirepass "a',
+        "include missing.conf",
+        "rename-command C D",
+        "maxmemory much",
+        "dbfilename a/b",
+        "bind 10.0.0.1 10.0.0.2",
+        "user app on",
+        "machine-class register",
+    ]
+    Path("redis.conf").write_text("\n".join(lines))
+    places = [line.partition(": ")[0] for line in refusal("redis.conf --a=b c --tls-port 1").splitlines()]
+    assert places == [*(f"redis.conf:{number}" for number in range(1, 13) if number != 2), "argument 2", "argument 4"]
+
+
+def test_the_reading_of_a_file_without_settings_ends_early():
+    Path("redis.conf").write_text("x\n" * 500_000)
+    *errors, last = refusal("redis.conf").splitlines()
+    assert (len(errors), last) == (100, "these are the first 100 errors. The rest was not checked")
+
+
+def test_the_directives_of_redis_8_12_and_valkey_9_2_without_effect_are_listed():
+    usual = "--backupdirname backupdir --off-cpu-tracking yes --repl-compression 0 --log-format legacy --tls-groups ''"
+    assert configured(usual).without_effect == []
+    given = {
+        "bitmap-default-roaring": "yes",
+        "hash-min-template-entries": "4",
+        "hide-user-data-from-log": "yes",
+        "io-threads-client-types": "master normal",
+        "rdbcompression": "zstd",
+        "repl-compression": "lz4",
+        "watchdog-period": "5",
+    }
+    found = configured(" ".join(f"--{name} {value}" for name, value in given.items()))
+    assert (found.without_effect, found.value_of("hide-user-data-from-log")) == (list(given), "no")

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import sys
 from contextlib import closing
 
 import pytest
@@ -69,6 +68,7 @@ def test_the_addition_leaves_room_for_data_in_little_memory(memory_mib, given_mi
     monkeypatch.setattr(memory_limit, "available_bytes", lambda: memory_mib * MIB)
     settings = translate(DirectiveReader(["--maxmemory", f"{given_mib}mb"]).read(), {}).settings
     assert settings.redis.memory_bytes_max == limit_mib * MIB
+    assert memory_limit.shown_maxmemory(settings) == given_mib * MIB
     assert memory_limit.limit_for(given_mib * MIB, with_limit(0)) == limit_mib * MIB
     assert memory_limit.limit_for(MIB - 1, with_limit(0)) == MIB - 1
     assert memory_limit.limit_for(given_mib * MIB, DEFAULTS) == given_mib * MIB
@@ -91,16 +91,14 @@ def test_a_member_in_128_mib_takes_writes(volume, source):
     for _ in range(150):
         assert server("SET", "key", os.urandom(100_000)) == b"OK"
     assert int(info_of(server)["maxmemory_configured"]) == 104 * MIB
+    assert int(server("CONFIG", "GET", "maxmemory")[1]) == 64 * MIB
     assert int(info_of(server)["mem_not_counted_for_evict"]) < 3 * MIB
 
 
 @pytest.mark.long
 @pytest.mark.processes
-@pytest.mark.parametrize(
-    ("keys", "value_bytes"), [(5000, 1000), (120_000 if sys.version_info < (3, 14) else 60_000, 34)]
-)
+@pytest.mark.parametrize(("keys", "value_bytes"), [(5000, 1000), (60_000, 34)])
 def test_a_small_dump_starts_in_128_mib(volume, keys, value_bytes):
-    """Newer Pythons need more memory for the program itself."""
     (volume / "dump.rdb").write_bytes(dump_of(**{str(number): os.urandom(value_bytes) for number in range(keys)}))
     server = volume.server("--maxmemory", "64mb", memory_bytes=128 * MIB).ready()
     assert server("SET", "key", 1) == b"OK"
@@ -117,10 +115,9 @@ def test_a_reload_and_config_set_give_the_same_limit(volume):
     file.write_text("maxmemory 200mb")
     server.process.send_signal(signal.SIGHUP)
     wait_until("it has reloaded", lambda: server.events("settings_reloaded"))
-    assert int(server("CONFIG", "GET", "maxmemory")[1]) == 104 * MIB
-    for value in ("200mb", "104mb"):
-        assert int(info_of(server)["maxmemory"]) == 200 * MIB
-        server("CONFIG", "SET", "maxmemory", value)
+    assert int(server("CONFIG", "GET", "maxmemory")[1]) == 200 * MIB
+    assert int(info_of(server)["maxmemory"]) == 200 * MIB
+    server("CONFIG", "SET", "maxmemory", "200mb")
     assert int(info_of(server)["maxmemory"]) == 200 * MIB
     assert not server.events("setting_overridden")
 

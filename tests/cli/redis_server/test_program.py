@@ -1,7 +1,5 @@
 """The program ``raftkv-server`` as a process."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Workloads without clients. They add stricter checks to the others, for faults that should go unnoticed."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.faults.workloads.base import Workload

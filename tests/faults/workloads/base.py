@@ -1,7 +1,5 @@
 """The interface of a workload."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from tests.faults.testbed import Task, Testbed

@@ -1,7 +1,5 @@
 """The members are filled and scanned under load. Each has a client that writes a hundred keys and reads one back."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count, cycle
 from pathlib import Path

@@ -5,8 +5,6 @@ they have the counter's value. So the position of each change in the log is know
 shard 1's stream, which is database 1 if database 0 is sharded.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 
@@ -47,7 +45,9 @@ class ChangeStream(Workload):
             self._sessions = [client("RAFT.SESSION", "OPEN", "TTL", 600_000) for _ in range(WRITERS)]
 
     def clients(self):
-        return map(self._write, self.bed.connect(WRITERS, roams=True, database=self._database), self._sessions)
+        return map(
+            self._write, self.bed.connect(WRITERS, roams=True, database=self._database), self._sessions, strict=False
+        )
 
     def consumers(self):
         return map(self._read, self.bed.connect(roams=True, database=self._database))

@@ -1,7 +1,5 @@
 """A soak test: the data stays constant, while connections, scripts, channels and blocked clients come and go."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from contextlib import suppress

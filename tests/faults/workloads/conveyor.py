@@ -5,8 +5,6 @@ worker starves if the others of its stage get too many jobs during one of its co
 get a job that tells it to stop.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count, pairwise
 

@@ -1,7 +1,5 @@
 """Clients of all members share a few keys. The simulator's checker judges their history."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from itertools import count

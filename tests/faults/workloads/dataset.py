@@ -2,8 +2,6 @@
 types change while they are copied. After each fault, all keys are compared with what the client has left.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from dataclasses import dataclass

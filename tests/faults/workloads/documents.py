@@ -1,7 +1,5 @@
 """Clients of all members append unique numbers to JSON arrays, and to the values of a user's extension."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from itertools import count

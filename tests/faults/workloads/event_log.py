@@ -3,8 +3,6 @@
 Consumers sometimes die in the middle of their work, and continue under another name. Others then claim their entries.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 

@@ -4,8 +4,6 @@ So the journal of the live cluster says which commands precede a point in time, 
 that is restored to this point must equal the model.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 from random import Random

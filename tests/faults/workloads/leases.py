@@ -4,8 +4,6 @@ Keys may expire late, and each shard has its own clock, so a late transaction ma
 expires early. If any effect of the transaction was seen before the deadline, it must have saved both.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from itertools import count

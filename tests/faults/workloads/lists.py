@@ -1,7 +1,5 @@
 """Each client appends rising numbers to a list of its own, at one member after another."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 

@@ -4,8 +4,6 @@ A lock is granted early if a client has its OK before the TTL is over, counted f
 command. All clients have one clock.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A cluster follows a redis-server that is written to all the time, takes its place, and is exported to another one."""
 
-from __future__ import annotations
-
 import signal
 import time
 from contextlib import ExitStack

@@ -1,11 +1,9 @@
 """Producers push numbered jobs at all members, and consumers block for them at all members.
 
 An acknowledged job may be missing only if a consumer got an unknown outcome (`connection.py`), and never if it was
-pushed more than two seconds into the fault of a disk. With BLMOVE and BRPOPLPUSH none may be missing, because a
+pushed more than two seconds into the fault of a disk. With commands like BLMOVE none may be missing, because a
 job is in the second list before the consumer gets it.
 """
-
-from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
@@ -40,6 +38,7 @@ QUEUES = {
     "BRPOPLPUSH": Queue(lambda _: ("LPUSH", JOBS), (JOBS, DONE, 1), lambda reply: reply),
     "BZPOPMIN": Queue(lambda number: ("ZADD", JOBS, number), (JOBS, 1), lambda reply: reply[1]),
     "BZPOPMAX": Queue(lambda number: ("ZADD", JOBS, -number), (JOBS, 1), lambda reply: reply[1]),
+    "BZMOVE": Queue(lambda number: ("ZADD", JOBS, number), (JOBS, DONE, "MIN", 1), lambda reply: reply[0][0]),
     "BZMPOP": Queue(lambda number: ("ZADD", JOBS, number), (1, 1, JOBS, "MIN"), lambda reply: reply[1][0][0]),
 }
 
@@ -142,7 +141,8 @@ class Queues(Workload):
         self.bed.count("jobs lost, but excused", lost)
         if DONE in self._queue.arguments:
             with self.bed.admin() as client:
-                self._pushed.check_delivery(client("LRANGE", DONE, 0, -1), missing_max=0)
+                done = client("ZRANGE" if self.command == "BZMOVE" else "LRANGE", DONE, 0, -1)
+                self._pushed.check_delivery(done, missing_max=0)
         for jobs in self._received:
             check_order(jobs)
         self.bed.count("jobs delivered", len(received))

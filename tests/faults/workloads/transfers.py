@@ -4,8 +4,6 @@ Each MGET, backup and restore must have the same sum. A transfer also increments
 transfer must be there once, no refused one at all, and the accounts must agree with the receipts.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import redirect_stdout
 from dataclasses import dataclass
@@ -175,7 +173,7 @@ class Transfers(Workload):
             member = random.choice(list(self.bed.cluster))
             try:
                 fetch_backup(f":{member.port}", "", path, machine_for=machine_maker("", None, self.bed.extensions))
-            except (NotDone, CommandError):
+            except NotDone, CommandError:
                 self.bed.count("backups failed")
             else:
                 self._backups.append(path)

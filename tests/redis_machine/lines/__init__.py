@@ -1,3 +1,1 @@
 """Random command lines for each data type. See differential.py."""
-
-from __future__ import annotations

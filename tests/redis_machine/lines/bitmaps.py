@@ -1,7 +1,5 @@
 """Strings as arrays of bits."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import Argv, integer_text, key, keys, line, value, words
@@ -40,6 +38,9 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "getbit": line("getbit", key, offset),
     "bitcount": line("bitcount", key, ranged),
     "bitpos": line("bitpos", key, bit, ranged),
+    "bitrangeintarray": line(
+        "bitrangeintarray", key, index, index, words(b"BIT", b"byte", b"ZEROS", (b"LIMIT", index), b"LIMIT")
+    ),
     "bitop": line(
         "bitop",
         st.sampled_from([b"AND", b"or", b"XOR", b"NOT", b"foo", b"DIFF", b"diff1", b"ANDOR", b"ONE"]),

@@ -1,8 +1,6 @@
 """Commands that wait for an element. Here they wait at most a millisecond, because one client sends all lines.
 tests/redis_machine/waiting.py has sequences with several clients."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.lines import lists, zsets
@@ -21,6 +19,7 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "blmpop": line("blmpop", timeout, number, keys, lists.side, count),
     "bzpopmin": line("bzpopmin", keys, timeout),
     "bzpopmax": line("bzpopmax", keys, timeout),
+    "bzmove": line("bzmove", key, key, zsets.end, timeout, count),
     "bzmpop": line("bzmpop", timeout, number, keys, st.sampled_from([b"MIN", b"max", b"foo"]), count),
 }
 

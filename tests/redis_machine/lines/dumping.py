@@ -1,7 +1,5 @@
 """DUMP and RESTORE, between keys of all types."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from raftkv.redis.rdb.payload import payload_of

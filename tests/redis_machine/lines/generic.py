@@ -1,7 +1,5 @@
 """Keys of any type, and databases."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import (
@@ -20,6 +18,8 @@ from tests.redis_machine.words import (
     relative_s,
     words,
 )
+
+_FLAG = st.sampled_from([b"NO-EVICT"] * 8 + [b"no-evict", b"foo"])
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
     "del": line("del", keys),
@@ -50,9 +50,14 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "expiretime": line("expiretime", key),
     "pexpiretime": line("pexpiretime", key),
     "persist": line("persist", key),
+    "bless": st.one_of(
+        line("bless", st.sampled_from([b"SET", b"set", b"set", b"CLEAR"]), key, _FLAG),
+        line("bless", b"GET", key),
+        line("bless", b"SCAN", b"0", _FLAG, st.sampled_from([[], [b"COUNT", b"1000"], [b"COUNT", b"0"], [b"COUNT"]])),
+    ),
     "flushdb": line("flushdb", flush_mode),
     "flushall": line("flushall", flush_mode),
-    "move": line("move", key, database),
+    "move": line("move", key, database, words(b"REPLACE", most=1)),
     "swapdb": line("swapdb", database, database),
 }
 

@@ -1,7 +1,5 @@
 """Places: some near each other, some at the limits of the map, and scores that are not a place."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import KEYS, Argv, float_text, line, small_integer_text, words

@@ -1,7 +1,5 @@
 """Hashes."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import Argv, float_text, integer_text, key, line, pattern, value, words
@@ -18,13 +16,13 @@ sampled = st.sampled_from([[b"0"], [b"0", b"WITHVALUES"], [b"1", b"values"], [b"
 named = fields.map(lambda drawn: [b"FIELDS", b"%d" % len(drawn), *drawn])
 named_pairs = pairs.map(lambda drawn: [b"FIELDS", b"%d" % (len(drawn) // 2), *drawn])
 condition = words(b"NX", b"XX", b"GT", b"LT", most=1)
-_TIMES = {
+TIMES = {
     b"EX": st.sampled_from([b"100000", b"0", b"-1", b"x"]),
     b"PX": st.sampled_from([b"200000000", b"0", b"9223372036854775807"]),
     b"EXAT": st.sampled_from([b"9999999999", b"9999999998", b"1"]),
     b"PXAT": st.sampled_from([b"9999999999000", b"9999999998001", b"1"]),
 }
-_UNORDERED = words(b"NX", b"XX", most=1)
+UNORDERED = words(b"NX", b"XX", most=1)
 """For times from now. With GT and LT, the reply would depend on whether a millisecond has passed."""
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
@@ -42,19 +40,19 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "hgetall": line("hgetall", key),
     "hincrby": line("hincrby", key, field, integer_text),
     "hincrbyfloat": line("hincrbyfloat", key, field, float_text),
-    "hexpire": line("hexpire", key, _TIMES[b"EX"], _UNORDERED, named),
-    "hpexpire": line("hpexpire", key, _TIMES[b"PX"], _UNORDERED, named),
-    "hexpireat": line("hexpireat", key, _TIMES[b"EXAT"], condition, named),
-    "hpexpireat": line("hpexpireat", key, _TIMES[b"PXAT"], condition, named),
+    "hexpire": line("hexpire", key, TIMES[b"EX"], UNORDERED, named),
+    "hpexpire": line("hpexpire", key, TIMES[b"PX"], UNORDERED, named),
+    "hexpireat": line("hexpireat", key, TIMES[b"EXAT"], condition, named),
+    "hpexpireat": line("hpexpireat", key, TIMES[b"PXAT"], condition, named),
     **{
         name: line(name, key, named) for name in ("httl", "hpttl", "hexpiretime", "hpexpiretime", "hpersist", "hgetdel")
     },
-    "hgetex": line("hgetex", key, words(*_TIMES.items(), b"PERSIST", most=1), named),
+    "hgetex": line("hgetex", key, words(*TIMES.items(), b"PERSIST", most=1), named),
     "hsetex": line(
         "hsetex",
         key,
         words(b"FNX", b"FXX", b"NX", b"XX", most=1),
-        words(*_TIMES.items(), b"KEEPTTL", most=1),
+        words(*TIMES.items(), b"KEEPTTL", most=1),
         named_pairs,
     ),
     "hrandfield": line("hrandfield", key, sampled),

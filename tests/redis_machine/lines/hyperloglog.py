@@ -1,8 +1,6 @@
 """HyperLogLogs. GET shows their bytes. PFCOUNT always has several keys here, because PFCOUNT of one key changes its
 bytes in Redis."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import Argv, key, keys, line, value

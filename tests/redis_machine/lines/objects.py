@@ -1,7 +1,5 @@
 """Commands that show how values are stored."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import Argv, key, line, words

@@ -4,8 +4,6 @@ EVAL_RO has scripts of its own: Redis remembers them for EVALSHA, but here a rea
 has only one function, because Redis lists functions in no particular order.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from hypothesis import strategies as st

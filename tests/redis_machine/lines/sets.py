@@ -1,10 +1,9 @@
 """Sets. SPOP removes all members or none here. Otherwise the two servers would remove different ones, and their states
 would differ."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
+from tests.redis_machine.lines.hashes import TIMES, UNORDERED, condition
 from tests.redis_machine.words import Argv, key, keys, line, pattern, value, words
 
 number = st.integers(-3, 12).map(lambda n: b"%d" % n)
@@ -17,12 +16,21 @@ counted_keys = st.one_of(st.tuples(numkeys, keys), keys.map(lambda names: (b"%d"
 )
 limit = (b"LIMIT", st.sampled_from([b"0", b"1", b"2", b"-1", b"x"]))
 counts = st.sampled_from([b"0", b"100000", b"-1", b"x", b"01"])
+named = members.map(lambda drawn: [b"MEMBERS", b"%d" % len(drawn), *drawn])
+_DATES = [(unit, TIMES[unit]) for unit in (b"EXAT", b"PXAT")]
+"""With a time from now, the reply of SADDEX would depend on whether a millisecond has passed."""
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
     "sadd": line("sadd", key, members),
     "srem": line("srem", key, members),
+    "saddex": line("saddex", key, words(b"MNX", b"MXX", most=1), words(*_DATES, b"KEEPTTL", most=1), named),
+    "sexpire": line("sexpire", key, TIMES[b"EX"], UNORDERED, named),
+    "spexpire": line("spexpire", key, TIMES[b"PX"], UNORDERED, named),
+    "sexpireat": line("sexpireat", key, TIMES[b"EXAT"], condition, named),
+    "spexpireat": line("spexpireat", key, TIMES[b"PXAT"], condition, named),
+    **{name: line(name, key, named) for name in ("sttl", "spttl", "sexpiretime", "spexpiretime", "spersist")},
     "smembers": line("smembers", key),
-    "sismember": line("sismember", key, member),
+    "sismember": line("sismember", key, member, words(b"XX", most=1)),
     "smismember": line("smismember", key, members),
     "scard": line("scard", key),
     "spop": line("spop", key, st.sampled_from([[b"0"], [b"0"], [b"0"], [b"-1"], [b"x"], [b"1", b"2"], [b"100000"]])),
@@ -46,4 +54,4 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "sdiffstore": line("sdiffstore", key, keys),
 }
 
-FILLING = [LINES["sadd"], LINES["sadd"], LINES["sadd"], LINES["sadd"], line("sadd", key, many)]
+FILLING = [LINES["sadd"], LINES["sadd"], LINES["sadd"], LINES["sadd"], LINES["saddex"], line("sadd", key, many)]

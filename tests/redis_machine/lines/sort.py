@@ -8,8 +8,6 @@ Three things are left out:
   numbers, because it checks an error number that nobody has reset. See `same_reply`
 """
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import Argv, key, line, words

@@ -1,7 +1,5 @@
 """Streams and consumer groups."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import Argv, integer_text, line, small_integer_text, value, words

@@ -1,7 +1,5 @@
 """Strings."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 from xxhash import xxh3_64_hexdigest
 

@@ -1,7 +1,5 @@
 """Sorted sets. Ranges by name mean something only where all scores are equal: they have keys of their own."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.redis_machine.words import (
@@ -46,6 +44,10 @@ combined: st.SearchStrategy[list[bytes]] = st.one_of(
     st.lists(some_score, min_size=2, max_size=2).map(lambda drawn: [b"weights", *drawn, b"AGGREGATE", b"MAX"]),
     st.just([b"foo"]),
 )
+end = st.sampled_from([b"MIN", b"max", b"MIN", b"MAX", b"foo"])
+counted = words((b"COUNT", small_integer_text), most=1)
+named = names.map(lambda drawn: [b"MEMBERS", b"%d" % len(drawn), *drawn])
+condition = words(b"NX", b"XX", most=1)
 shown = words(b"WITHSCORES", most=1)
 
 LINES: dict[str, st.SearchStrategy[Argv]] = {
@@ -63,7 +65,7 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
     "zremrangebyscore": line("zremrangebyscore", key, limit, limit),
     "zremrangebylex": line("zremrangebylex", lex_key, lex, lex),
     "zrange": st.one_of(
-        line("zrange", key, place, place, words(b"WITHSCORES", b"REV", limited, b"foo", most=2)),
+        line("zrange", key, place, place, words(b"WITHSCORES", b"REV", limited, b"XX", b"foo", most=2)),
         line("zrange", key, limit, limit, b"BYSCORE", words(b"WITHSCORES", b"REV", limited, b"BYLEX")),
         line("zrange", lex_key, lex, lex, b"BYLEX", words(b"REV", limited, b"WITHSCORES", most=2)),
     ),
@@ -71,16 +73,20 @@ LINES: dict[str, st.SearchStrategy[Argv]] = {
         line("zrangestore", key, key, place, place, words(b"REV", limited, b"WITHSCORES", most=1)),
         line("zrangestore", key, key, limit, limit, b"BYSCORE", words(b"REV", limited, most=2)),
     ),
-    "zrangebyscore": line("zrangebyscore", key, limit, limit, words(b"WITHSCORES", limited, b"REV", most=2)),
-    "zrevrange": line("zrevrange", key, place, place, words(b"WITHSCORES", limited, b"foo", most=1)),
-    "zrevrangebyscore": line("zrevrangebyscore", key, limit, limit, words(b"WITHSCORES", limited, most=2)),
-    "zrangebylex": line("zrangebylex", lex_key, lex, lex, words(limited, b"WITHSCORES", most=1)),
-    "zrevrangebylex": line("zrevrangebylex", lex_key, lex, lex, words(limited, most=1)),
+    "zrangebyscore": line("zrangebyscore", key, limit, limit, words(b"WITHSCORES", limited, b"REV", b"XX", most=2)),
+    "zrevrange": line("zrevrange", key, place, place, words(b"WITHSCORES", limited, b"XX", b"foo", most=1)),
+    "zrevrangebyscore": line("zrevrangebyscore", key, limit, limit, words(b"WITHSCORES", limited, b"XX", most=2)),
+    "zrangebylex": line("zrangebylex", lex_key, lex, lex, words(limited, b"WITHSCORES", b"XX", most=1)),
+    "zrevrangebylex": line("zrevrangebylex", lex_key, lex, lex, words(limited, b"XX", most=1)),
     "zpopmin": line("zpopmin", key, words(small_integer_text, most=1)),
     "zpopmax": line("zpopmax", key, words(small_integer_text, most=2)),
     "zmpop": line(
         "zmpop", number, keys, st.sampled_from([b"MIN", b"max", b"foo"]), words((b"COUNT", small_integer_text), most=1)
     ),
+    "zmove": st.one_of(
+        line("zmove", key, key, end, counted), line("zmove", key, key, b"BYSCORE", limit, limit, counted)
+    ),
+    "zmovemember": line("zmovemember", key, key, condition, named, condition),
     "zunion": line("zunion", number, keys, combined, shown),
     "zunionstore": line("zunionstore", key, number, keys, combined, shown),
     "zinter": line("zinter", number, keys, combined, shown),

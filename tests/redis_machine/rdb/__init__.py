@@ -1,3 +1,1 @@
 """Tests of `raftkv/redis/rdb`."""
-
-from __future__ import annotations

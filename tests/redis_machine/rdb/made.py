@@ -4,8 +4,6 @@ They follow the description of the format, and use nothing of the tested code ex
 every DUMP of a real server show that the checksum is right.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Listpacks, ziplists, zipmaps and intsets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The checksum: its standard check value, and that the fast way (folding) gives the same result as the slow one."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Lengths and strings: each encoding at its limits, and the limit for compressed strings."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftkv.redis.rdb import Malformed, fields

@@ -1,7 +1,5 @@
 """The LZF compression. test_with_redis.py unpacks strings that Redis has compressed."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

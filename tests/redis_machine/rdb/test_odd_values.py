@@ -1,8 +1,6 @@
 """Payloads that were changed at random. If RESTORE accepts one, commands can use the value, and a member that gets it
 with a snapshot does the same with it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -4,8 +4,6 @@ Random streams have numbers, long texts, changing fields, and IDs far apart, bec
 node in Redis. Reads, deletions and a restart in between must not matter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Any

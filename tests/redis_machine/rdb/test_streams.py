@@ -1,7 +1,5 @@
 """Streams as older and newer versions of Redis write them. test_with_redis.py exchanges those of Redis 7.0."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Any
@@ -14,7 +12,7 @@ from raftkv.redis.machine import RedisMachine
 from raftkv.redis.rdb import listpack
 from raftkv.redis.rdb.payload import FOOTER_BYTES, with_footer
 from tests.redis_machine.casework import START_MS, MachineClient, context
-from tests.redis_machine.newer_servers import without_activity
+from tests.redis_machine.newer_servers import without_newer_fields
 from tests.redis_machine.rdb.made import length, payload, string
 from tests.support.redis_server import RespConnection, as_resp2, start_redis_server
 
@@ -55,7 +53,7 @@ def stream(type_number: int) -> bytes:
 
 def shown(client: Any) -> list[object]:
     lines = ("XRANGE s - +", "XINFO GROUPS s", "XPENDING s g", "XINFO STREAM s FULL")
-    found = [without_activity(as_resp2(client.call(*line.encode().split()))) for line in lines]
+    found = [without_newer_fields(as_resp2(client.call(*line.encode().split()))) for line in lines]
     del found[-1][5]  # radix-tree-nodes
     return found
 

@@ -4,8 +4,6 @@ same payloads.
 The server checks payloads completely (`sanitize-dump-payload yes`), as raftkv always does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from random import Random
@@ -275,7 +273,7 @@ def test_random_damage_is_judged_as_by_redis(redis: RespConnection, ours: Machin
     accepted = 0
     for _ in range(1500):
         whole = tampered(chance.choice(originals), chance)
-        is_newer = whole[0] == 20 or 10 < int.from_bytes(whole[-10:-8], "little") <= 80
+        is_newer = whole[0] == 20 or int.from_bytes(whole[-10:-8], "little") > 10
         if whole[0] in (15, 19) or is_newer or announces_too_much(whole):
             continue  # 15 and 19 are streams
         theirs, own = (call(b"RESTORE", b"k", b"0", whole, b"REPLACE") for call in (redis.call, ours.call))

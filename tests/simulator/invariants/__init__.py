@@ -1,8 +1,6 @@
 """Rules that must hold at every moment of every simulated run. Each file has one rule, and quotes the sentence of the
 Raft paper that it checks."""
 
-from __future__ import annotations
-
 from tests.simulator.invariants.base import Invariant
 from tests.simulator.invariants.bounded_waiting import BoundedWaiting
 from tests.simulator.invariants.commitment import Commitment

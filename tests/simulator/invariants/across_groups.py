@@ -7,24 +7,22 @@ stored effects       When a transaction is decided, each group has the effects o
 whole at any moment  The moments of these entries have the same order. So logs that are cut at one moment have each
                      transaction whole, or not at all (`replica/moments.py`).
 locked keys          A locked key does not change. It may expire only in an unbatched transaction, if not watched.
-own locks            A group has locks only in a spread database, and only in its own slots.
+own locks            A group has locks only in a sharded database, and only in its own slots.
 nothing left         In the end, there is no lock, prepared branch or note. A group that is removed has none.
 """
-
-from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.keys import hash_slot
 from raftkv.machine.interface import ReadContext
 from raftkv.machine.internal_commands import GROUPS, ON_COPIES
 from raftkv.raft.messages import Entry
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.locks import EVERYTHING
-from raftkv.redis.types.hash.expiring import ExpiringHash
+from raftkv.redis.types.expiring import Expiring
 from raftkv.replica.state import commands_of
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.entries import Change, decode_change
 from raftkv.sharding.replica import ShardedReplica
 from raftkv.sharding.state import keyspace_of, shard_state
@@ -157,7 +155,7 @@ def _require_own(replica: ShardedReplica, group: int, prepare: PrepareRound | Pr
     used = prepare.used
     if used == EVERYTHING:
         return
-    owner = keyspace_of(replica.system_machine).spread.get(used.database)
+    owner = keyspace_of(replica.system_machine).sharded.get(used.database)
     if owner is None or any(owner.group_of(key) != group for key in used.keys):
         raise RuleBroken("own locks", f"group {group} has locked {used}, and the database has {owner}")
 
@@ -170,12 +168,12 @@ def _contents_of(replica: ShardedReplica, prepare: PrepareRound | Prepare) -> _C
     database = keyspace.databases[used.database]
     # DUMP shows the times of a stream as dates, so the real offset would make a clock correction look like a write.
     context = ReadContext(keyspace.log_time_ms, {0: used.database}, date_ahead_ms=0)
-    slot_of = keyspace.spread[used.database].slot_of if used.database in keyspace.spread else hash_slot
+    slot_of = keyspace.sharded[used.database].slot_of if used.database in keyspace.sharded else hash_slot
     in_slots = [key for key in database.values if slot_of(key) in used.slots] if used.slots else []
     return {
         key: value if isinstance(value, bytes) else replica.machine.handle_read(context, [[b"DUMP", key]])
         for key in (*used.keys, *in_slots)
-        if (value := database.values.get(key)) is not None and not isinstance(value, ExpiringHash)
+        if (value := database.values.get(key)) is not None and not isinstance(value, Expiring)
         if not _may_expire(database, key, prepare)
     }
 

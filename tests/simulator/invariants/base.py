@@ -6,8 +6,6 @@ first event that breaks its rule.
 "The paper" is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", extended version.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, NoReturn
 
 from raftkv.raft.membership import Membership, decode_membership, majority

@@ -6,12 +6,10 @@ nothing left       In the end, there is no move, no portion on its way, and no h
 shared state       What groups share never goes back in any group. In the end, all members have the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.shares import Share
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.apply import shared_of
 from raftkv.sharding.state import keyspace_of, shard_state
 from raftkv.sharding.table import GroupTable

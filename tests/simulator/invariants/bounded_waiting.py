@@ -10,8 +10,6 @@ With several groups, each part of a pipeline has this time. A member does not kn
 is busy, so it waits as long as a leader may be.
 """
 
-from __future__ import annotations
-
 from raftkv.replica.timeouts import CALM_MS, STALL_MS_MIN
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember

@@ -7,8 +7,6 @@ never goes back while its process lives, and that a leader's `commit_bound` cove
 This invariant fills `ObservedCluster.committed`.
 """
 
-from __future__ import annotations
-
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember
 

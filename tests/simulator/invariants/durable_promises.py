@@ -5,8 +5,6 @@ forgets a promise in a crash could break it after the restart: it could vote twi
 leader counted.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.messages import AppendReply, HeartbeatReply, SnapshotReply, VoteReply, VoteRequest
 from raftkv.raft.state import FORGOTTEN
 from raftkv.wire.peer import PeerMessage

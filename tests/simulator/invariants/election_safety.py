@@ -4,8 +4,6 @@ The paper, figure 3, Election Safety: "at most one leader can be elected in a gi
 "Each server will vote for at most one candidate in a given term". We check both, across all restarts of all members.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.messages import VoteReply, VoteRequest
 from raftkv.raft.state import Role
 from raftkv.wire.peer import PeerMessage

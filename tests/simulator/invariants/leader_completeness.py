@@ -7,8 +7,6 @@ After each step every current leader is compared with the committed entries. So 
 is elected and when an entry becomes committed.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.state import Role
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember

@@ -8,8 +8,6 @@ We check Log Matching by induction, as section 5.3 proves it: whenever any membe
 content is the same, and so is the term of the entry before it.
 """
 
-from __future__ import annotations
-
 from zlib import crc32
 
 from raftkv.raft.messages import Entry

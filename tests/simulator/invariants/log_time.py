@@ -4,11 +4,9 @@ This rule is raftkv's own (docs/decisions/reads-and-writes.md#time-in-the-log); 
 Keys expire by the log's time, so an expired key never comes back.
 """
 
-from __future__ import annotations
-
 import msgspec
 
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch
 from raftkv.raft.messages import EntryKind
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember

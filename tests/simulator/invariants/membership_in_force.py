@@ -4,8 +4,6 @@ The paper, section 6: "a server always uses the latest configuration in its log,
 committed". So when the entry is cut from the log, the member must stop using its membership.
 """
 
-from __future__ import annotations
-
 from raftkv.raft.messages import EntryKind
 from tests.simulator.invariants.base import Invariant
 from tests.simulator.member import SimulatedMember

@@ -7,8 +7,6 @@ moved times        Only times differ. No key or field ends earlier than its clie
 Keys are read by ordinary commands, so nothing here depends on how they travel.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

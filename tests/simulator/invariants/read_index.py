@@ -7,8 +7,6 @@ question itself, if its sender has not lost its data. With leases, clocks do thi
 Without a quorum, the index is nearly always right all the same. So the clients' history would hardly ever show it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from raftkv.raft.membership import Membership

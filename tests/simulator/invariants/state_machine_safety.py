@@ -7,8 +7,7 @@ We check the result: members that have applied the same number of entries have t
 We also check that a member applies only committed entries, and that its applied index never goes back.
 """
 
-from __future__ import annotations
-
+from raftkv.machine.declared.machine import Machine
 from tests.simulator.invariants.base import Invariant, ObservedCluster
 from tests.simulator.member import SimulatedMember
 
@@ -35,7 +34,10 @@ class StateMachineSafety(Invariant):
             applied <= replica.node.log.commit, f"member {member.id} applied entry {applied}, which is not committed"
         )
         self._applied[member.id] = applied
-        state = replica.machine.state_hash() + replica.system_machine.digest() + replica.state.membership.encode()
+        machine = replica.machine
+        is_local = isinstance(machine, Machine) and not machine.time_ms  # the outcome of `setup()` is still to come
+        state = b"" if is_local else machine.state_hash()
+        state += replica.system_machine.digest() + replica.state.membership.encode()
         first = self._hashes.setdefault(applied, state)
         self.require(
             first == state, f"after entry {applied} the state of member {member.id} differs from that of other members"

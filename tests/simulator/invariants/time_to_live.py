@@ -11,11 +11,9 @@ So in runs with such delays, only the time within a term must keep up. A paused 
 too. That excuses a new leader only after a restart, because otherwise other members still know the time.
 """
 
-from __future__ import annotations
-
 from math import inf
 
-from raftkv.machine.interface import Batch
+from raftkv.machine.batch import Batch
 from raftkv.replica.log_time import ROUNDING_MS
 from raftkv.replica.state import commands_of
 from raftkv.storage.interface import Write

@@ -3,8 +3,6 @@
 A scenario names some of them (`Scenario.workloads`). Each file states its rules. `base.py` explains how to write one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,17 +4,15 @@ consistent backup   The restored counters are equal.
 complete backup     They count each transaction that was acknowledged before the backup began.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.archive.merging import GroupSnapshot, merge
 from raftkv.commands.command import WRITE
 from raftkv.machine.interface import ReadContext
 from raftkv.redis.machine import RedisMachine
 from raftkv.replica.snapshots.slices import MACHINE
-from raftkv.settings import FIRST_GROUP
 from raftkv.sharding.state import groups_in, transactions_in
 from raftkv.wire.resp_encode import encode
 from tests.simulator.history import parse_reply

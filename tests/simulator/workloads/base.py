@@ -11,19 +11,17 @@ Two rules hold for all workloads:
   only a pause       Contention, resharding and failovers cause no error at all (`Scenario.expects_no_errors`).
 """
 
-from __future__ import annotations
-
 import shlex
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Generator, Mapping, Sequence
 from functools import partial
-from typing import Any, ClassVar, Final, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import Kind
 from raftkv.commands.failures import recognize
 from raftkv.machine.internal_commands import WatchStamp
-from raftkv.settings import FIRST_GROUP
 from raftkv.testing.failure import RuleBroken
 from tests.simulator.clients import Clients, Commands, SpecialClients, transaction
 from tests.simulator.history import Operation, Outcome, outcomes_of
@@ -35,8 +33,7 @@ from tests.simulator.network import Network
 
 POLL_MS: Final = 10
 
-_Result = TypeVar("_Result")
-Steps = Generator[Callable[[Callable[..., None]], object], Any, _Result]
+type Steps[Result] = Generator[Callable[[Callable[..., None]], object], Any, Result]
 """It yields functions that start something, and that take the callback for its end."""
 
 
@@ -205,7 +202,7 @@ class Workload(SpecialClients, Observer, ABC):
             self._check_errors(operation, reply)
         if len(replies) != len(commands):
             replies = (replies or [None]) * len(commands)
-        return list(map(CommandResult, outcomes_of(operation), replies))
+        return list(map(CommandResult, outcomes_of(operation), replies, strict=False))
 
     # ---- checks
 

@@ -5,8 +5,6 @@ job after its data  A worker that has got the job finds its data.
 no idle queue       In the end, no worker is blocked on a queue that has its job.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ pipeline order     A pipeline that reads these counters one after the other neve
 exactly once       The counters count the transactions.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -7,8 +7,6 @@ consistent backup   They also do in a restored backup.
 exactly once        A counter in each transaction shows that none is lost or repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -43,13 +41,21 @@ TYPES: Final = (
     ),
     _Commands(
         ("SMISMEMBER {a} 0 1 2 3 4 5", "SINTERCARD 2 {a} {b}"),
-        ("SADD {a} {n} 5", "SREM {a} {n}"),
+        ("SADD {a} {n} 5", "SREM {a} {n}", "SADDEX {a} EXAT 9999999999 MEMBERS 1 {n}"),
         ("SMOVE {a} {b} {n}", "SMOVE {a} {b} 5", "SUNIONSTORE {a} {b} {c}", "SDIFFSTORE {a} {a} {b}"),
     ),
     _Commands(
         ("ZRANGE {a} 0 -1 WITHSCORES", "ZUNION 2 {a} {b} WITHSCORES"),
         ("ZADD {a} {n} m{n} 1 x 2 y", "ZINCRBY {a} {n} x"),
-        ("ZUNIONSTORE {a} 2 {b} {c}", "ZRANGESTORE {a} {b} 0 2", "BZPOPMIN {a} {b} 0", "ZMPOP 2 {a} {b} MAX"),
+        (
+            "ZUNIONSTORE {a} 2 {b} {c}",
+            "ZRANGESTORE {a} {b} 0 2",
+            "BZPOPMIN {a} {b} 0",
+            "ZMPOP 2 {a} {b} MAX",
+            "ZMOVE {a} {b} MAX COUNT 2",
+            "ZMOVE {a} {b} BYSCORE 1 2",
+            "ZMOVEMEMBER {a} {b} NX MEMBERS 2 x m{n}",
+        ),
     ),
     _Commands(
         ("XRANGE {a} - +", "XREAD STREAMS {a} {b} 0 0"),
@@ -57,7 +63,7 @@ TYPES: Final = (
         ("XREADGROUP GROUP readers reader NOACK COUNT 1 STREAMS {a} {b} > >",),
     ),
 )
-OF_ANY_TYPE: Final = ("RENAME {a} {b}", "RENAMENX {a} {b}", "COPY {a} {b} REPLACE")
+OF_ANY_TYPE: Final = ("RENAME {a} {b}", "RENAMENX {a} {b}", "COPY {a} {b} REPLACE", "BLESS SET {a} NO-EVICT")
 WITH_TTLS: Final = ("EXPIRE {a} 100000000 NX", "PERSIST {a}")
 
 

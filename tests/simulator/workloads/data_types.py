@@ -4,8 +4,6 @@ equal copies       Both copies give the same replies. So all shards execute the 
 exactly once       A counter in each transaction shows that none is lost or repeated.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.command import READ, WRITE

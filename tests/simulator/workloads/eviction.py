@@ -2,17 +2,19 @@
 
 watched keys         If EXEC succeeds, no watched key was evicted since it was read.
 evicted for good     An evicted key does not come back.
-only volatile keys   A key without a TTL is not evicted, even if it had one when the leader chose it.
+only volatile keys   A key is not evicted after PERSIST or BLESS SET, even if the leader has chosen it before.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import READ, WRITE
+from raftkv.commands.refusals import NO_SUCH_KEY
 from tests.simulator.workloads.base import Steps, Workload
+
+_BLESS = "BLESS SET {} NO-EVICT"
 
 
 class EvictionWorkload(Workload):
     kind = "eviction"
+    expected_errors = (NO_SUCH_KEY.text,)
 
     def start(self) -> None:
         self.repeat(self._use_cache, clients=2)
@@ -42,13 +44,16 @@ class EvictionWorkload(Workload):
         watched = [(self.database, key.encode(), stamp) for key, stamp in zip(watched_keys, stamps, strict=True)]
         self.spawn(self._run_short_of_memory())
         yield from self.sleep_about_a_commit()
-        persisted = yield from self.multi(WRITE, [f"PERSIST {key}" for key in keys], watched=watched)
+        has_bless = "upgrade" not in self.scenario.workloads
+        lines = [(_BLESS if has_bless and self.random.random() < 0.5 else "PERSIST {}").format(key) for key in keys]
+        persisted = yield from self.multi(WRITE, lines, watched=watched)
         if not persisted.is_ok or persisted.reply is None:
             return
-        what = f"{keys}: EXISTS replied {before.reply}, and then PERSIST {persisted.reply}"
-        self.require(before.reply[: len(watched)] == persisted.reply[: len(watched)], "watched keys", what)
+        kept = [0 if reply == ("error", NO_SUCH_KEY.text) else reply for reply in persisted.reply]
+        what = f"EXISTS replied {before.reply}, and then {lines} {persisted.reply}"
+        self.require(before.reply[: len(watched)] == kept[: len(watched)], "watched keys", what)
         yield from self._run_short_of_memory()
         after = yield from self.multi(READ, exists)
-        for key, was_kept, is_there in zip(keys, persisted.reply, after.reply, strict=True) if after.is_ok else ():
+        for line, was_kept, is_there in zip(lines, kept, after.reply, strict=True) if after.is_ok else ():
             rule = "only volatile keys" if was_kept else "evicted for good"
-            self.require(is_there == was_kept, rule, f"PERSIST {key} replied {was_kept}, and then EXISTS {is_there}")
+            self.require(is_there == was_kept, rule, f"{line} replied {was_kept}, and then EXISTS {is_there}")

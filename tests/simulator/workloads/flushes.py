@@ -4,8 +4,6 @@ never half an MSET   Afterwards, all keys of the MSET exist, or none.
 flushed keys         The keys of an MSET that was acknowledged before FLUSHDB was sent are gone.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import READ, WRITE
 from tests.simulator.workloads.base import Steps, Workload, mset
 

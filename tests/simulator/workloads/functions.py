@@ -4,8 +4,6 @@ one library version   All calls of a transaction reply the same version.
 newest library        Without faults, that is at least the version of the last acknowledged FUNCTION LOAD.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Final
 

@@ -5,8 +5,6 @@ no lost job      Each acknowledged job is popped. A pop with an unknown outcome 
 no idle queue    In the end, the workers empty all lists.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 from typing import Final, NamedTuple

@@ -9,12 +9,10 @@
 The keys are in a database that does not move.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import READ, WRITE, Kind
-from raftkv.settings import FIRST_GROUP
 from tests.simulator.history import Outcome
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import CommandResult, Steps, Tally, Testbed, Workload, mset

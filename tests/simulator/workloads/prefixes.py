@@ -8,8 +8,6 @@ all or nothing     The counters of the prefix add up to the total, also in a res
 exactly once       The total shows that no transaction is lost or repeated.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any, Final
 

@@ -10,8 +10,6 @@ The simulator has no front end. The real one sends these messages to all subscri
 During an upgrade, the shard of a script may still publish by itself, without an order between shards.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Final
 

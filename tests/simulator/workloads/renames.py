@@ -5,8 +5,6 @@ no early expiry    A renamed key lives at least for its TTL, from the moment whe
 no lost TTL        It still has a TTL, and no longer one.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import READ, WRITE
 from tests.simulator.workloads.base import CommandResult, Steps, Workload
 from tests.simulator.workloads.ttls import MISSING, PERSISTENT, Term, least_left_ms

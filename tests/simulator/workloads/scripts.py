@@ -5,8 +5,6 @@ one script cache   EVALSHA finds the script of any earlier EVAL, wherever its ke
 all or nothing     A transaction runs its scripts in all shards or in none.
 """
 
-from __future__ import annotations
-
 from hashlib import sha1
 from itertools import count
 

@@ -5,8 +5,6 @@ no null beside a job   The worker gets the job or an error, but never null.
 null at last           The next worker finds the queue empty, and gets null.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import count

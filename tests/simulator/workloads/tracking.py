@@ -5,8 +5,6 @@
 The simulator has no front end. Like `frontend/parts/tracking.py`, a client notes its keys before it reads them.
 """
 
-from __future__ import annotations
-
 from raftkv.commands.command import READ, WRITE
 from raftkv.replica.events import Event, KeysChanged
 from tests.simulator.member import SimulatedMember

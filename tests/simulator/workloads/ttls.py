@@ -7,8 +7,6 @@
 Shards have their own clocks, so a transaction may find one key expired and another one alive.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ exactly once      The commands beside it in a pipeline or an entry run once.
 undone            Only counts the errors that have needed a rewind.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.command import WRITE

@@ -1,4 +1,5 @@
-"""A rolling upgrade under load. Members start with the data format of 0.16.0, and restart one by one. With an even
+"""A rolling upgrade under load. Members start with the data format of the last release, and restart one by one.
+With an even
 seed, one member holds the upgrade. Then a member is rolled back, and leaders crash during the finalization.
 
   held               No member activates the new version before the operator finalizes it.
@@ -7,13 +8,11 @@ seed, one member holds the upgrade. Then a member is rolled back, and leaders cr
 All members run today's code. The fault tests upgrade from the released code itself.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
+from raftkv.addresses import FIRST_GROUP
 from raftkv.commands.command import Kind
 from raftkv.replica.system.formats import MINIMUM_FORMAT, NEWEST_FORMAT
-from raftkv.settings import FIRST_GROUP
 from tests.simulator.member import SimulatedMember
 from tests.simulator.workloads.base import POLL_MS, Steps, Testbed, Workload
 

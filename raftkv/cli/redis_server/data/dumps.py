@@ -6,8 +6,6 @@ is set aside. Each crash would add one, so only the newest few with raftkv's mar
 After a failed save, the last good dump gets a name without a number. So no run prunes it until a save has succeeded.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping
@@ -16,10 +14,11 @@ from dataclasses import replace
 from typing import Any, Final
 
 from raftkv.cli.redis_server.data.headers import is_export
-from raftkv.cli.redis_server.data.persistence import FROM_VALKEY, UNFINISHED_EXPORT, Persistence
+from raftkv.cli.redis_server.data.persistence import FROM_VALKEY, LISTPACK_MARKS, UNFINISHED_EXPORT, Persistence
 from raftkv.datadir.redis_files.cleanup import SET_ASIDE_DIRECTORY, move, set_aside, set_aside_path
 from raftkv.portable.disks import is_mount_point
 from raftkv.redis.rdb.exporting import TargetServer
+from raftkv.redis.rdb.listpack import LengthForm
 from raftkv.runtime import clock
 from raftkv.settings import Settings
 from raftkv.storage import disk_space
@@ -65,6 +64,10 @@ class Dumps:
 
     def target_server(self) -> TargetServer:
         return "valkey" if FROM_VALKEY in self._files.list(self._settings.node.data_dir) else "redis"
+
+    def length_form(self) -> LengthForm | None:
+        names = self._files.list(self._settings.node.data_dir)
+        return next((form for form, name in LISTPACK_MARKS.items() if name in names), None)
 
     def make_room(self) -> disk_space.DiskSpace:
         kept = 1 if self._space().is_filling_up else OLD_DUMPS_MAX

@@ -4,8 +4,6 @@ A snapshot's size does not tell: a sparse string is far larger in an RDB file, a
 file, perhaps on another disk. So the export runs once more, with real temporary files, and its output is only counted.
 """
 
-from __future__ import annotations
-
 import os
 from io import BytesIO
 from typing import Any, Final

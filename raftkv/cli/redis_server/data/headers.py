@@ -1,7 +1,5 @@
 """Who has written a dump, and when. The RDB reader takes long to load, so it is imported only if there is a file."""
 
-from __future__ import annotations
-
 import os.path
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -11,9 +9,14 @@ from raftkv.errors import InvalidRequest
 
 def is_export(path: str) -> bool:
     """Whether the file has raftkv's mark."""
+    from raftkv.import_export.compressed_file import is_compressed
     from raftkv.import_export.rdb_file import RdbFile
+    from raftkv.import_export.source_file import map_file
 
     try:
+        with map_file(path) as mapped:
+            if is_compressed(mapped):  # raftkv compresses no file, and RdbFile would unpack all of it
+                return False
         with RdbFile(path) as file:
             return file.written_by == "raftkv"
     except InvalidRequest:

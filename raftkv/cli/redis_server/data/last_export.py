@@ -6,8 +6,6 @@
 4. Delete this run's dump if Redis would have overwritten it, which it does only with `save` points.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 
@@ -17,8 +15,8 @@ from raftkv.cli.redis_server.data.persistence import UNFINISHED_EXPORT, Persiste
 from raftkv.datadir.redis_files.record import checksum_of, record_stop, store_record
 from raftkv.datadir.redis_files.rules import FileRecord
 from raftkv.errors import RaftkvError
+from raftkv.net.threads import in_thread
 from raftkv.runtime import clock
-from raftkv.runtime.threads import in_thread
 from raftkv.server.last_snapshot import LastSnapshot
 from raftkv.storage.files import NO_SPACE, Files
 
@@ -27,9 +25,11 @@ class LastExport:
     def __init__(self, persistence: Persistence, data_dir: str, dumps: Dumps, guard: GuardFile, log: Any) -> None:
         self._persistence, self._data_dir, self._log, self._files = persistence, data_dir, log, Files()
         self._dumps, self._guard = dumps, guard
+        self.failure = ""
+        """Why Redis must not rely on the file of this stop. Empty: there is no such reason."""
 
     async def run(self, snapshot: LastSnapshot) -> None:
-        """A failure is only logged, because the member's own data is intact."""
+        """A failure does not interrupt the member's stop."""
         path, log, began_ms = self._persistence.export_path, self._log, clock.now_ms()
         try:
             dump = await in_thread(self._dumps.set_saved_aside)
@@ -41,6 +41,7 @@ class LastExport:
                 keys = await self._export(snapshot, replaced=dump if snapshot.has_save_points else "")
                 log.info("redis_file_written", file=path, keys=keys, took_ms=clock.now_ms() - began_ms)
         except Exception as error:
+            self.failure = f"{path} was not written, so Redis would not have the data. The member's own data is intact"
             log.exception(
                 "redis_file_failed",
                 file=path,
@@ -97,11 +98,12 @@ class LastExport:
         files, unfinished = self._files, self._persistence.path(UNFINISHED_EXPORT)
         try:
             with open(files.create_anew(unfinished), "wb") as output:
-                keys = export(
+                keys, is_safe = export(
                     snapshot,
                     output,
                     lambda _: None,
                     server=self._dumps.target_server(),
+                    length_form=self._dumps.length_form(),
                     warn=lambda reason: self._log.warning("redis_file_limited", file=path, reason=reason),
                 )
                 output.flush()
@@ -114,4 +116,6 @@ class LastExport:
                 files.unlink(unfinished)
             raise
         files.fsync_directory(self._persistence.dir)
+        if not is_safe:
+            self.failure = f"{path} has all data, but can crash some servers. See redis_file_limited in this log"
         return keys

@@ -7,8 +7,6 @@ Only a member without peers is checked. A follower can get a snapshot ahead of i
 undoes any restore. With `fsync = off`, a power loss can leave the same files.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from raftkv.datadir.data_directory import members_to_join
@@ -28,7 +26,8 @@ class MixedData(Fatal):
 
 
 def check_not_mixed(files: Files, data_dir: str, identity: MemberIdentity, log: LogReplay) -> None:
-    """Raises MixedData, StorageCorrupt and OSError."""
+    """Raise MixedData if the directory of a single member has files of different times. Also raises StorageCorrupt and
+    OSError."""
     snapshot = None
     if paths := snapshot_paths(files, data_dir):
         with closing(SnapshotFile(files, paths[0])) as file:

@@ -4,8 +4,6 @@ No file of Redis is moved or deleted until the member has opened its data (`hook
 the exporter take long to load, so a start without Redis's files does not load them.
 """
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager

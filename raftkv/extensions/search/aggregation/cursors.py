@@ -1,7 +1,5 @@
 """The finished rows of aggregations. A cursor keeps them in the memory of one member until a client has read them."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,12 +3,10 @@
 A missing property is null. Arithmetic and functions pass null on, and a filter takes it as false.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import raftkv
 from raftkv.extensions.search.aggregation.functions import FUNCTIONS, OPERATORS
@@ -21,7 +19,7 @@ DEPTH_MAX: Final = 128
 _SCANNED_BYTES_MAX: Final = 16 << 20
 """The limit of a string's length times the number of tokens, because one row is evaluated without a pause."""
 
-Evaluate: TypeAlias = Callable[[Row], Value]
+type Evaluate = Callable[[Row], Value]
 
 _TOKEN: Final = re.compile(
     rb"""(?P<number>(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?|inf\b)

@@ -1,20 +1,17 @@
 """The operators and functions of expressions. None of their arguments is null or a list."""
 
-from __future__ import annotations
-
 import calendar
 import math
 import operator
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from raftkv.extensions.search.aggregation.values import Value, as_number, as_text, number_or_none
 from raftkv.extensions.search.commands.arguments import error
-from raftkv.extensions.search.language import case
 
-Operand: TypeAlias = float | bytes
+type Operand = float | bytes
 
 SPLIT_ITEMS_MAX: Final = 1000
 _FORMAT_ARGUMENTS_MAX: Final = 32
@@ -41,7 +38,7 @@ def _numeric(compute: Callable[..., float]) -> Callable[..., float]:
     def call(*operands: Operand) -> float:
         try:
             return float(compute(*map(as_number, operands)))
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             return math.nan
 
     return call
@@ -124,7 +121,7 @@ def _format_time(seconds: Operand, template: Operand = b"%FT%TZ") -> Value:
         raise error("timefmt() takes a format of at most 128 characters, without field widths")
     try:
         return (_EPOCH + timedelta(seconds=as_number(seconds))).strftime(as_text(template).decode()).encode()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return None
 
 
@@ -134,7 +131,7 @@ def _parse_time(text: Operand, template: Operand) -> Value:
     expanded = as_text(template).replace(b"%F", b"%Y-%m-%d").replace(b"%T", b"%H:%M:%S")
     try:
         return float(calendar.timegm(datetime.strptime(as_text(text).decode(), expanded.decode()).utctimetuple()))
-    except (OverflowError, ValueError, re.error):
+    except OverflowError, ValueError, re.error:
         return None
 
 
@@ -180,8 +177,8 @@ FUNCTIONS: Final = {
     b"log2": Function(_numeric(math.log2)),
     b"to_number": Function(as_number),
     b"to_str": Function(as_text),
-    b"lower": _recased(case.lower),
-    b"upper": _recased(case.upper),
+    b"lower": _recased(str.lower),
+    b"upper": _recased(str.upper),
     b"strlen": Function(lambda text: float(len(as_text(text)))),
     b"startswith": Function(lambda text, prefix: float(as_text(text).startswith(as_text(prefix))), (2,)),
     b"contains": Function(lambda text, part: float(as_text(text).count(as_text(part))), (2,)),

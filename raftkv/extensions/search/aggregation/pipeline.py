@@ -4,8 +4,6 @@ Values that no stage reads are only needed for the rows of the reply. If they ar
 them and select keys. A second search, restricted to the keys of one page, then loads whole rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Turns the arguments of FT.AGGREGATE into stages."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The reducers of GROUPBY. Each group has one accumulator for each reducer."""
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The stages of a pipeline. Each turns a stream of rows into another one."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Iterator, Sequence

@@ -1,9 +1,7 @@
 """The values in the rows of an aggregation, and the limit on their memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -14,9 +12,9 @@ MEMORY_BYTES_MAX: Final = 128 << 20
 LIST_ITEMS_MAX: Final = 100_000
 VALUE_OVERHEAD_BYTES: Final = 80
 
-Scalar: TypeAlias = float | bytes | None
-Value: TypeAlias = Scalar | list[Scalar]
-Row: TypeAlias = dict[bytes, Value]
+type Scalar = float | bytes | None
+type Value = Scalar | list[Scalar]
+type Row = dict[bytes, Value]
 
 _decode_matches: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 

@@ -1,7 +1,5 @@
 """FT.ALTER, and which requests the old index answers while the new one is being built."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -39,13 +37,18 @@ def _created_fields(definition: IndexDefinition) -> int:
 
 
 def is_altered_from(new: IndexDefinition, old: IndexDefinition) -> bool:
-    """False for an index that was dropped and created with more fields, which never had the old meaning."""
+    """Whether `new` is `old` with fields added by FT.ALTER.
+
+    False for an index that was dropped and created with more fields, which never had the old meaning.
+    """
     return replace(new, fields=new.fields[: len(old.fields)]) == replace(old, created_fields=_created_fields(old))
 
 
-def may_name(request: SearchRequest, fields: Sequence[Field]) -> bool:
-    """The query is not parsed, so an e-mail address can be taken for a field. Such a search only waits."""
-    if len(request.query) > _SCANNED_BYTES_MAX:
+def may_use(request: SearchRequest, fields: Sequence[Field]) -> bool:
+    """Whether the result of a search may depend on these fields. A word without a field means all TEXT fields.
+
+    The query is not parsed, so an e-mail address can be taken for a field. Such a search only waits."""
+    if len(request.query) > _SCANNED_BYTES_MAX or any(field.kind == "TEXT" for field in fields):
         return True
     in_options = {request.sort_by, *(request.in_fields or ()), *(source for source, _ in request.load)}
     in_options |= {each.field for each in request.numeric_filters} | {each.field for each in request.geo_filters}

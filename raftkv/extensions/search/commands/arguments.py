@@ -1,11 +1,9 @@
 """Reads the arguments of a command from left to right, and words the errors."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import raftkv
 
@@ -14,8 +12,6 @@ _SHOWN_BYTES_MAX: Final = 100
 _NUMBER_BYTES_MAX: Final = 400
 
 _is_integer: Final = re.compile(rb"-?\d{1,19}").fullmatch
-
-Choice = TypeVar("Choice", bound=str)
 
 
 def error(text: str) -> raftkv.Refused:
@@ -42,7 +38,10 @@ def parse_number(text: bytes) -> float | None:
 
 
 class Arguments:
-    """True while arguments are left. The parameter `option` of a method names what is read, for errors."""
+    """The arguments of a search command, with a read position.
+
+    True while arguments are left. The parameter `option` of a method names what is read, for errors.
+    """
 
     def __init__(self, words: Sequence[bytes]) -> None:
         if len(words) > ARGUMENTS_MAX:
@@ -75,7 +74,7 @@ class Arguments:
         self.word(option)
         return keyword
 
-    def choice(self, option: str, choices: Collection[Choice]) -> Choice:
+    def choice[Choice: str](self, option: str, choices: Collection[Choice]) -> Choice:
         keyword = self.keyword(option)
         for choice in choices:
             if choice.upper() == keyword:

@@ -4,18 +4,15 @@ A stream yields short lists, and other clients run between two of them. A step t
 yields an empty list for each one that it consumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from sortedcontainers import SortedList
 
 import raftkv
 from raftkv.extensions.search.commands.arguments import error
 
-Item = TypeVar("Item")
-Batches: TypeAlias = Iterator[list[Item]]
+type Batches[Item] = Iterator[list[Item]]
 
 _BATCH_VALUES: Final = 2000
 _INVERTED: Final = bytes(reversed(range(256)))
@@ -30,7 +27,7 @@ class Deadline:
     def remaining_ms(self) -> int:
         return max(1, self._end_ms - self._client.now_ms)
 
-    def consume(self, batches: Batches[Item], take: Callable[[Item], object]) -> raftkv.Steps[None]:
+    def consume[Item](self, batches: Batches[Item], take: Callable[[Item], object]) -> raftkv.Steps[None]:
         """Call `take` for each item. A single batch needs no further turn of the event loop."""
         for number, batch in enumerate(batches):
             if number:
@@ -41,7 +38,9 @@ class Deadline:
                 take(item)
 
 
-def batched(items: Iterable[Item], size: int, count_values: Callable[[Item], int] = lambda _item: 0) -> Batches[Item]:
+def batched[Item](
+    items: Iterable[Item], size: int, count_values: Callable[[Item], int] = lambda _item: 0
+) -> Batches[Item]:
     """A batch has `size` items, or fewer if they have many values."""
     batch: list[Item] = []
     values = 0
@@ -55,7 +54,7 @@ def batched(items: Iterable[Item], size: int, count_values: Callable[[Item], int
         yield batch
 
 
-def window(batches: Batches[Item], places: range) -> Batches[Item]:
+def window[Item](batches: Batches[Item], places: range) -> Batches[Item]:
     """Keep the items at these places."""
     passed = 0
     for batch in batches:
@@ -75,7 +74,7 @@ def sort_key(value: float | bytes | None, descending: bool) -> tuple[int, float 
     return 0, -value if descending else value
 
 
-def best(
+def best[Item](
     batches: Batches[Item],
     key: Callable[[Item], tuple[Any, ...]],
     count: int | None,

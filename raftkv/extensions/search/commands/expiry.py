@@ -9,8 +9,6 @@ One member deletes the keys. It replaces the mark before each batch, and another
 watches a batch before it replaces the mark, so a late UNLINK cannot delete what was written for a recreated index.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv import ClientHandle, Refused, Steps

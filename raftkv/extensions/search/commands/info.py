@@ -1,7 +1,5 @@
 """The reply of FT.INFO. Clients read it by position, so it has all fields of Redis. Those without a meaning are 0."""
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Final
 

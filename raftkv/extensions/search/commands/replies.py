@@ -1,7 +1,5 @@
 """The reply shapes that FT.SEARCH, FT.AGGREGATE and FT.INFO share. RESP2 clients get each dict as a flat list."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _INTEGER_MAX: Final = 2**63

@@ -1,7 +1,5 @@
 """Turns the arguments of FT.CREATE and FT.ALTER into an index definition."""
 
-from __future__ import annotations
-
 import math
 from typing import Any, Final, get_args
 

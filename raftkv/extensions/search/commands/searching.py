@@ -1,7 +1,5 @@
 """FT.SEARCH, and the search by which FT.DROPINDEX DD finds its keys."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

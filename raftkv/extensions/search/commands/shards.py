@@ -1,6 +1,8 @@
-"""Sends a request to the index of every shard, and merges the results."""
+"""Sends a request to the index of every shard, and merges the results.
 
-from __future__ import annotations
+The index of a shard has only that shard's keys, so the best hits of FT.SEARCH may be in any shard. Each shard returns
+its own best hits in order, and the member that has the client merges these lists.
+"""
 
 import heapq
 from collections.abc import Callable, Iterator

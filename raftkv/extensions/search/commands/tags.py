@@ -1,7 +1,5 @@
 """FT.TAGVALS. It reads the documents, because the vocabulary of an index also has the tags of deleted ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ A row can have any number of entries, and `owners` gives the row of each. Data l
 which numpy reads in place. They cannot grow while numpy refers to them, so no such view may live across a `yield`.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from bisect import bisect_left

@@ -3,8 +3,6 @@
 Each method reads its key before its first pause, so all values are of one version of the document.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A changed document gets a new row, and its old row dies. When half of a segment 
 documents again and frees it. Writes and compaction append to different segments, because each may pause within a row.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The FILTER of FT.CREATE: an expression, as in aggregations, that a key must pass to be indexed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv import Refused, Steps
@@ -25,7 +23,7 @@ class KeyFilter:
         self._identifiers = {name: in_schema.get(name, name) for name in self._expression.properties}
 
     def passes(self, key: bytes, pace: SlicePace) -> Steps[bool]:
-        """Raises InvalidValue."""
+        """Whether a key's document satisfies the filter. Raises InvalidValue."""
         try:
             texts = yield from self._documents.load(key, self._identifiers.values(), ARRAY_DIALECT, pace)
             row: Row = {name: self._value(each, texts.get(each)) for name, each in self._identifiers.items()}

@@ -4,8 +4,6 @@ Shorter keys come first, and then their bytes decide. So `doc:9` precedes `doc:1
 Rows are put in their places while they are indexed, because sorting a million tied keys would take a search a second.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import defaultdict
 

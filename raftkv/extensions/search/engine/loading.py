@@ -4,8 +4,6 @@ The index has no copy of the documents. While a row is alive, its key has the ro
 was loaded earlier is known.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection
 from typing import Final

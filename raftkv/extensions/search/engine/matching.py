@@ -4,8 +4,6 @@ Each node narrows a mask of rows, so an expensive clause visits only the rows th
 shared and never changed in place. An array of scores belongs to whoever receives it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Exact vector search: lower bounds exclude most rows, and the others get their exact distances."""
 
-from __future__ import annotations
-
 import math
 from functools import cached_property, partial
 from typing import Final

@@ -4,8 +4,6 @@ Each occurrence of a possible first word starts a candidate. The candidate's end
 other word, and the candidate is dropped when it gets too long or leaves its row.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Final
 
@@ -27,7 +25,10 @@ Operand = list[tree.Word]
 
 
 def close_together(node: tree.Intersection, segment: IndexSegment, within: Mask, pace: SlicePace) -> Steps[Mask]:
-    """Only children that are words, or unions of words, have positions."""
+    """Return the rows of `within` whose words satisfy the node's SLOP and INORDER.
+
+    Only children that are words, or unions of words, have positions.
+    """
     slop = _NOWHERE if node.slop is None or node.slop < 0 else min(node.slop, _NOWHERE)
     if slop == _NOWHERE and not node.in_order:
         return within

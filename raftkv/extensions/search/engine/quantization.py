@@ -13,8 +13,6 @@ and the surplus covers the single roundings here and there.
 - L2 is x.x + q.q - 2 x.q. Its products sum to at most 2 (x.x + q.q), and the stored x.x is such a rounded sum, too.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from typing import Any, Final

@@ -4,8 +4,6 @@ Rows are ordered by a value, then by key (`key_order.py`). Rows without a value 
 arrays, because a million Python objects would take too long to sort or to free.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
@@ -75,7 +73,10 @@ class Ranking:
         return (entry[-2:] for entry in islice(chain(with_value, without_value), self._count))
 
     def _add_strings(self, segment: IndexSegment, rows: Integers, values: list[bytes]) -> Steps[None]:
-        """`values`: the beginnings of the strings. Rows that begin like the last of the best ones may overtake it."""
+        """Add a segment's best rows as a run, when sorting by a string.
+
+        `values`: the beginnings of the strings. Rows that begin like the last of the best ones may overtake it.
+        """
         by_key = segment.key_order.ranks(rows).argsort().tolist()
         best = self._best_strings(by_key, values)
         if cut := {values[at] for at in best if len(values[at]) == SORTED_BYTES_MAX}:

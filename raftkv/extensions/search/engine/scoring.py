@@ -4,8 +4,6 @@ A query's word counts as one term together with all that it stands for: other fo
 pattern. `*` counts as a term that occurs once and has an IDF of 1. Filters add nothing to a score.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from functools import partial

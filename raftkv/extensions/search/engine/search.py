@@ -6,8 +6,6 @@ values are loaded, the search takes a new snapshot. Just before that, it loads a
 each attempt loads more runners-up. So the next attempt finds its hits loaded, even if they change all the time.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 So a copy of the `alive` flags is a snapshot, which a search can read while writes go on.
 """
 
-from __future__ import annotations
-
 from array import array
 from typing import Final
 

@@ -4,8 +4,6 @@ A column keeps only the first SORTED_BYTES_MAX bytes of a string. The rest is re
 that may become hits. Like the values of hits, it is lost if the key changes first, and the search then starts again.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 from raftkv import Steps
@@ -17,7 +15,10 @@ from raftkv.extensions.search.model import Reserve
 
 
 class SortValues:
-    """has_lost: whether only the beginning of a string could be returned. The search resets it."""
+    """Reads the value by which each row is sorted.
+
+    has_lost: whether only the beginning of a string could be returned. The search resets it.
+    """
 
     def __init__(self, index: SearchIndex, field: bytes | None, pace: SlicePace, reserve: Reserve) -> None:
         self.has_lost = False

@@ -4,8 +4,6 @@ Positions count through all rows of the column. They are split into pages, each 
 text makes no dict or array large. Patterns search a page's vocabulary, which is one string, at the speed of `find`.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Vectors of 16-bit elements are stored with 32 bits, in which numpy computes many
 distance are stored with length 1. Products use `einsum`, because BLAS gives equal vectors unequal distances.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, Final
 

@@ -1,14 +1,12 @@
 """An index as the server sees it. The server reports changed keys and schedules the slices."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
 from raftkv import KeyReader, Steps, View
-from raftkv.extensions.search.commands.altering import is_altered_from, may_name
+from raftkv.extensions.search.commands.altering import is_altered_from, may_use
 from raftkv.extensions.search.commands.catalog import decode_definition
 from raftkv.extensions.search.commands.expiry import IndexExpiry
 from raftkv.extensions.search.engine.columns import TermColumn
@@ -58,7 +56,7 @@ class IndexView(View):
 
     def can_answer_for(self, definition: bytes, request: bytes) -> bool:
         added = decode_definition(definition).fields[len(self._index.schema.fields) :]
-        return not request or not may_name(_decode_request(request), added)
+        return not request or not may_use(_decode_request(request), added)
 
     def maintain(self) -> bool:
         if self._compaction is None and not self._index.needs_compaction():

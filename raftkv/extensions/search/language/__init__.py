@@ -1,7 +1,6 @@
 """The query language, and the words of a text.
 
 words.py     splits texts into words and values into tags
-case.py      lower and upper case, the same with every Python
 stems.py     the stems of words
 patterns.py  which terms a query's word or tag stands for
 tree.py      the nodes of a parsed query

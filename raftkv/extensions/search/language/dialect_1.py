@@ -9,8 +9,6 @@ From the tightest to the loosest:
     optional clause      ~a -b ~c      ~(a -b) ~c      It ends before ~.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final

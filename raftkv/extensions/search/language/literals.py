@@ -1,7 +1,5 @@
 """The terms, numbers and parameters of one query. A parameter's value is data: it is never parsed."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

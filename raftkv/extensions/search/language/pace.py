@@ -1,7 +1,5 @@
 """Cuts long work into slices by estimated cost. It reads no clock, so a seed reproduces a test's interleaving."""
 
-from __future__ import annotations
-
 SLICE_US = 1500.0
 
 

@@ -1,7 +1,5 @@
 """Which terms a query's word or tag stands for: `a`, `a*`, `*a`, `*a*`, `%a%` or `w'a?*'`."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from functools import lru_cache

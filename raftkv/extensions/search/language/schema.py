@@ -1,7 +1,5 @@
 """An index definition, arranged for lookups."""
 
-from __future__ import annotations
-
 from raftkv.extensions.search.language.words import STOP_WORDS, lowered
 from raftkv.extensions.search.model import Field, FieldKind, IndexDefinition
 

@@ -1,7 +1,5 @@
 """The stems of words. Only the engine imports this module, because it loads a library."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """The nodes of a parsed query. Parameters are resolved, and stop words are gone."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -4,14 +4,11 @@ A word ends at ASCII whitespace, control characters and punctuation other than `
 character. Long values are split piece by piece, so that the caller can pause. Invalid UTF-8 is kept as it is.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from operator import itemgetter
 from typing import Final
 
-from raftkv.extensions.search.language import case
 from raftkv.extensions.search.model import Field
 
 TERM_BYTES_MAX: Final = 4096
@@ -41,7 +38,7 @@ def lowered(text: bytes) -> bytes:
     if text.isascii():
         return text.lower()
     # The lower case of a sigma depends on the next letter, which a prefix lacks.
-    lower = case.lower(decoded(text)).replace("\N{GREEK SMALL LETTER FINAL SIGMA}", "\N{GREEK SMALL LETTER SIGMA}")
+    lower = decoded(text).lower().replace("\N{GREEK SMALL LETTER FINAL SIGMA}", "\N{GREEK SMALL LETTER SIGMA}")
     return lower.encode("utf-8", "surrogateescape")
 
 

@@ -19,8 +19,6 @@ stalled that the others commit without it (`replica/parts/lagging.py`), and to o
 (`server/clean_stop.py`).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Container
 from functools import partial
@@ -124,7 +122,7 @@ class BlockedClients(FrontendPart[BlockedClient]):
     """All clients of this member that wait for a key."""
 
     def __init__(self, member: Member, report_changes: Callable[[Container[bytes] | None], None]) -> None:
-        """`report_changes`: see `RepeatedReads`."""
+        """`report_changes` is called with the keys whose changes `RepeatedReads` must hear of."""
         super().__init__(member)
         self.reads = RepeatedReads(member, lambda *served: self.on_event(ClientServed(*served)), report_changes)
         self._last_ticket = clock.new_instance()

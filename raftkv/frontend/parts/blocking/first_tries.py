@@ -8,8 +8,6 @@ So the member *probes* the connection: it sends the first bytes of the reply one
 meanwhile, the client has certainly not got the job. Otherwise the rest follows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, Protocol

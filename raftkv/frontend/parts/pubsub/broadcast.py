@@ -19,8 +19,6 @@ sent again on a new link (`send_queue.py`). While too many are in flight, those 
 gap, and disconnects its subscribers.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
@@ -31,12 +29,11 @@ import msgspec
 from raftkv.frontend.parts.pubsub.ordering import EVERYBODY, LOG, MessageRange
 from raftkv.frontend.parts.pubsub.send_queue import WINDOW_BYTES, KeptFrame, SendQueue
 from raftkv.frontend.parts.pubsub.subscriptions import Audiences, NameKind, Publication
-from raftkv.machine.interface import StreamPosition
+from raftkv.machine.batch import StreamPosition
 from raftkv.net.rate_limit import RateLimit
 from raftkv.runtime.member import Member
 from raftkv.wire.peer import (
     FOR_SUBSCRIBERS,
-    MESSAGE_STREAMS_SINCE,
     PeerMessage,
     Publications,
     PublicationsDelivered,
@@ -63,7 +60,6 @@ class OtherMember(msgspec.Struct, kw_only=True, eq=False):
 
     untold: kind -> names of which it does not know the number of subscribers here.
     counts: kind and name -> how many of its clients have subscribed.
-    counts_messages: whether it knows which messages it has got before. Release 0.16.0 does not.
     is_new: whether it has not yet heard how many messages this member has sent.
     unreported_bytes: the size of its own messages that were delivered here without telling it.
     reported_ms: when it was last told so.
@@ -71,7 +67,6 @@ class OtherMember(msgspec.Struct, kw_only=True, eq=False):
 
     untold: dict[NameKind, dict[bytes, None]]
     counts: dict[tuple[int, bytes], int] = {}
-    counts_messages: bool
     is_new: bool = True
     unreported_bytes: int = 0
     reported_ms: int
@@ -155,7 +150,7 @@ class Broadcast:
 
     def publish(self, publications: list[Publication], *, is_awaited: bool) -> StreamPosition:
         """Send messages to the other members, and return the position of the last one. `is_awaited`: a member is known
-        to have subscribers. Hot."""
+        to have subscribers."""
         order = self._order
         if self._queues:
             after = order.last_entry, self._member.replica.applied if order.has_notifications else 0
@@ -218,7 +213,7 @@ class Broadcast:
     def is_sending(self) -> bool:
         """Whether a member that stops should wait, because others have yet to confirm messages of its clients."""
         now_ms = self._member.now_ms()
-        queues = [self._queues[peer_id] for peer_id, member in self._members.items() if member.counts_messages]
+        queues = [self._queues[peer_id] for peer_id in self._members]
         return self._lacked_by(queue for queue in queues if queue.is_moving(now_ms))
 
     def _lacked_by(self, queues: Iterable[SendQueue]) -> bool:
@@ -258,7 +253,7 @@ class Broadcast:
                     self._event_loop.call_soon(self)
             if member.is_new:
                 member.is_new = False
-                sends += [(peer_id, frame) for frame in self._first_frames(self._queues[peer_id], member)]
+                sends += [(peer_id, frame) for frame in self._first_frames(self._queues[peer_id])]
         framed, self._framed = self._framed, []
         for kept, members in framed:
             self._last = kept
@@ -272,10 +267,8 @@ class Broadcast:
         if sends:
             self._links.send_all(sends)
 
-    def _first_frames(self, queue: SendQueue, member: OtherMember) -> list[Publications]:
+    def _first_frames(self, queue: SendQueue) -> list[Publications]:
         """Return what a new link begins with: the frames that the member may lack, or else how many there have been."""
-        if not member.counts_messages:
-            return []
         return queue.take() or [Publications([], self._instance, 0 if self._last is None else self._last.frame.count)]
 
     def _drop_excess(self, peer_id: int, queue: SendQueue, now_ms: int) -> None:
@@ -283,7 +276,7 @@ class Broadcast:
             reason = "it does not deliver its messages to its clients fast enough"
             self._log.warning("publications_lost", peer=peer_id, gaps=count, reason=reason)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Go on with what is too long for one pass: tell members more numbers, and forget numbers of members whose link
         is down."""
         self._send_soon()
@@ -320,10 +313,9 @@ class Broadcast:
     def on_link_up(self, peer_id: int) -> None:
         # This copies a million names in some milliseconds. Names without clients here are told as 0.
         untold = {kind: dict.fromkeys(self._audiences.of[kind]) for kind in NameKind}
-        now_ms, link = self._member.now_ms(), self._links.get(peer_id)
-        counts_messages = link is not None and link.protocol >= MESSAGE_STREAMS_SINCE
-        self._members[peer_id] = OtherMember(untold=untold, counts_messages=counts_messages, reported_ms=now_ms)
-        queue = (self._queues.get(peer_id) or self._new_queue()) if counts_messages else SendQueue()
+        now_ms = self._member.now_ms()
+        self._members[peer_id] = OtherMember(untold=untold, reported_ms=now_ms)
+        queue = self._queues.get(peer_id) or self._new_queue()
         queue.on_link_up(now_ms)
         self._queues[peer_id] = queue
         self._event_loop.call_soon(self)

@@ -5,13 +5,11 @@
 
 So PUBLISH counts a confirmed subscriber at every member, and in every script. All subscriptions of one pass of the
 event loop share the round trip. Nobody waits for a member without a link, or for one that is *late*: it has left a
-query unanswered for `WAIT_MS_MAX`.
+query unanswered for too long. A late member still sends every message to all members.
 
 Only the client's output waits. Its further subscriptions take effect at once, because libraries such as Celery
 subscribe to a reply channel, and send their request without waiting for the confirmation.
 """
-
-from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
@@ -22,13 +20,11 @@ from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.runtime.member import Member
 from raftkv.wire.peer import FOR_CONFIRMATIONS, CountsQuery, CountsReply
 
-WAIT_MS_MAX: Final = 1000
+LEADER_WAIT_MS_MAX: Final = 1000
+"""How long a confirmation waits for the leader of any shard, whose counts decide what scripts do."""
 
-HELD_BYTES_MAX: Final = 1024 * 1024
-"""With more held output, a client's next commands wait, too."""
-
-_QUERIES_SINCE: Final = 12
-"""The first protocol version with these messages."""
+FOLLOWER_WAIT_MS_MAX: Final = 50
+"""The same for any other member. All output of the client is held meanwhile, and a minority must not stall it."""
 
 SUBSCRIPTION_COMMANDS: Final = frozenset(f"{kind}{un}subscribe" for kind in ("", "p", "s") for un in ("", "un"))
 
@@ -39,11 +35,16 @@ WHILE_UNCONFIRMED: Final = SUBSCRIPTION_COMMANDS | {"ping"}
 class ConfirmedClient(PartClient, Protocol):
     held: bytearray | None
 
+    def hold(self, data: bytes) -> None: ...
+
     def take_held(self) -> bytes: ...
 
 
 class Confirmations(FrontendPart[ConfirmedClient]):
-    """has_told: whether all subscriber counts of this member have been sent to another one."""
+    """Holds back confirmations until the other members have answered a query.
+
+    has_told: whether all subscriber counts of this member have been sent to another one.
+    """
 
     receives = FOR_CONFIRMATIONS
 
@@ -73,11 +74,10 @@ class Confirmations(FrontendPart[ConfirmedClient]):
 
     def confirm(self, client: ConfirmedClient, replies: bytes) -> None:
         """Send `replies` when the other members have the present counts. Later messages are held behind them."""
-        held = client.held = client.held or bytearray()
-        held += replies
-        client.busy = len(held) > HELD_BYTES_MAX
-        self._begin_query(partial(self._send_held, client, len(held) - self._unconfirmed.get(client, 0)))
-        self._unconfirmed[client] = len(held)
+        held_bytes = len(client.held or b"") + len(replies)
+        self._begin_query(partial(self._send_held, client, held_bytes - self._unconfirmed.get(client, 0)))
+        self._unconfirmed[client] = held_bytes
+        client.hold(replies)  # last, because it may close the client
 
     def _send_held(self, client: ConfirmedClient, size_bytes: int) -> None:
         if client not in self._unconfirmed or client.held is None:
@@ -107,23 +107,33 @@ class Confirmations(FrontendPart[ConfirmedClient]):
     @property
     def must_wait(self) -> bool:
         """Whether there is a member to wait for."""
-        return not all(map(self._is_late, self._unanswered.values()))
+        return not all(map(self._is_late, self._unanswered))
 
-    def _is_late(self, unanswered: deque[tuple[int, int]]) -> bool:
-        return bool(unanswered) and self.member.now_ms() - unanswered[0][1] >= WAIT_MS_MAX
+    def _is_late(self, peer_id: int) -> bool:
+        unanswered = self._unanswered[peer_id]
+        if not unanswered:
+            return False
+        waited_ms = self.member.now_ms() - unanswered[0][1]
+        return waited_ms >= FOLLOWER_WAIT_MS_MAX and (waited_ms >= LEADER_WAIT_MS_MAX or not self._leads(peer_id))
+
+    def _leads(self, peer_id: int) -> bool:
+        groups = self.member.replica.groups
+        leader_id, _ = groups.leadership_of(groups.foreign.get(peer_id, groups.number))
+        return peer_id == leader_id
 
     def _begin_query(self, then: Callable[[], None]) -> None:
-        """Only the last query of a pass is sent. Its reply stands for the earlier ones, too."""
+        """Begin a query to the other members, and call `then` when each has answered, is late or has no link. Only the
+        last query of a pass is sent. Its reply stands for the earlier ones, too."""
         self._number += 1
         self._queries.append((self._number, then))
         self.wake()
         for peer_id, unanswered in self._unanswered.items():
-            if not self._is_late(unanswered):
+            if not self._is_late(peer_id):
                 unanswered.append((self._number, self.member.now_ms()))
                 self._unsent.add(peer_id)
-        self.go_on()
+        self.resume()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         if not self._is_due:
             self._is_due = True
             self.member.event_loop.send_at_end(self)
@@ -138,9 +148,7 @@ class Confirmations(FrontendPart[ConfirmedClient]):
         self.member.links.send_all([(peer_id, CountsQuery(self._number)) for peer_id in told])
 
     def on_link_up(self, peer_id: int) -> None:
-        link = self.member.links.get(peer_id)
-        if link is not None and link.protocol >= _QUERIES_SINCE:
-            self._unanswered[peer_id] = deque()
+        self._unanswered[peer_id] = deque()
 
     def on_link_down(self, peer_id: int) -> None:
         self._unanswered.pop(peer_id, None)
@@ -160,7 +168,7 @@ class Confirmations(FrontendPart[ConfirmedClient]):
         return bool(self._queries)
 
     def _release(self) -> None:
-        awaited = (each[0][0] for each in self._unanswered.values() if each and not self._is_late(each))
+        awaited = (each[0][0] for peer_id, each in self._unanswered.items() if each and not self._is_late(peer_id))
         oldest = min(awaited, default=self._number + 1)
         while self._queries and self._queries[0][0] < oldest:
             _, then = self._queries.popleft()

@@ -7,8 +7,6 @@ messages, for the members of the other groups. Only one member sees a read, so i
 to all members.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -43,7 +41,10 @@ Message = tuple[bytes, bytes, bool]
 
 
 class KeyEvents:
-    """broadcast: is told which notifications messages must not overtake. publish: sends messages to all members."""
+    """Tracks which keyspace notifications this member's subscribers can receive.
+
+    broadcast: is told which notifications messages must not overtake. publish: sends messages to all members.
+    """
 
     def __init__(self, member: Member, broadcast: Broadcast, publish: Callable[[list[Message]], None]) -> None:
         self._member = member
@@ -89,7 +90,7 @@ class KeyEvents:
             wanted += "".join(letter for letter in flags if letter in "KE" + MISSING and letter not in wanted)
         if wanted != self._reported:
             self._reported = wanted
-            self._member.replica.machine_view.report_events(wanted, self._on_miss)
+            self._member.replica.machine_info.report_events(wanted, self._on_miss)
 
     def on_tick(self) -> None:
         if self._has_led and not self._member.replica.leads:
@@ -127,7 +128,7 @@ class KeyEvents:
             self._member.event_loop.call_soon(self)
         self.missed.append((channel, message, False))
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Send the messages about missing keys: in the next pass of the event loop, or before a later message."""
         messages, self.missed = self.missed, []
         if messages:

@@ -8,15 +8,13 @@ All other members are replicas, and each change of SENTINEL REPLICAS has an even
 one that is down or removed, and `-sdown` for one that is back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 
+from raftkv.addresses import split_address
 from raftkv.frontend.part import FrontendPart, PartClient
 from raftkv.frontend.parts.pubsub.subscriptions import CHANNEL, Publication
 from raftkv.runtime.member import Member
-from raftkv.settings import split_address
 
 SWITCH: Final = b"+switch-master"
 NEW_REPLICA: Final = b"+slave"

@@ -9,8 +9,6 @@ If that takes too long, the subscribers are disconnected. What arrives afterward
 new subscription, and is dropped.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -18,7 +16,7 @@ from typing import Final
 import msgspec
 
 from raftkv.frontend.parts.pubsub.subscriptions import Publication
-from raftkv.machine.interface import StreamPosition
+from raftkv.machine.batch import StreamPosition
 from raftkv.runtime.member import Member
 
 HELD_MS_MAX: Final = 10_000
@@ -41,7 +39,7 @@ def do_nothing() -> None:
 class MessageRange(msgspec.Struct, gc=False):
     """Consecutive messages of one stream.
 
-    position: that of the last one. Release 0.16.0 does not count its messages, and has 0.
+    position: that of the last one.
     after: what must be delivered first.
     is_gap: the messages are lost.
     connected_until_ms: clients that have connected later are not concerned, because the messages are older.
@@ -62,7 +60,10 @@ def weight_of(publications: Sequence[Publication]) -> int:
 
 
 class Ordering:
-    """deliver: gets each `MessageRange` when its turn has come. give_up: disconnects all subscribers."""
+    """Holds messages back until their turn has come.
+
+    deliver: gets each `MessageRange` when its turn has come. give_up: disconnects all subscribers.
+    """
 
     def __init__(self, member: Member, deliver: Callable[[MessageRange], None], give_up: Callable[[], None]) -> None:
         self._member = member

@@ -13,8 +13,6 @@ between. Further copies and messages wait in a queue, and keep their order.
 A *run* is a few consecutive short messages to one channel. It needs one lookup, and one copy for each subscriber.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -40,7 +38,7 @@ from raftkv.frontend.parts.pubsub.subscriptions import (
     Subscriptions,
     send_to,
 )
-from raftkv.machine.interface import StreamPosition
+from raftkv.machine.batch import StreamPosition
 from raftkv.replica.events import MembersChanged, MessagesSkipped, PeerConnected, Published, RoleChanged
 from raftkv.runtime.member import Member
 
@@ -75,7 +73,7 @@ _SENTINEL_EVENT: Final = re.compile(rb"(\+|-|\[-\+\])([so]down|sentinel|slave|\w
 """The channels and patterns to which client libraries subscribe at a Sentinel."""
 
 JOINING_MS: Final = 2000
-"""How long the first message for subscribers waits for members that are down."""
+"""For this long after its start, a member delays messages until it is connected to all other members."""
 
 
 class Publishing(FrontendPart[Subscriber]):
@@ -93,7 +91,7 @@ class Publishing(FrontendPart[Subscriber]):
     ) -> None:
         super().__init__(member)
         self._clients, self._dismiss_client = clients, dismiss
-        self.audiences = Audiences(member.replica.machine_view.live_subscribers, self._on_audience_changed)
+        self.audiences = Audiences(member.replica.machine_info.live_subscribers, self._on_audience_changed)
         self.ordering = Ordering(member, self._on_turn, lambda: self._dismiss("earlier messages have not arrived"))
         self.broadcast = Broadcast(member, self.audiences, instance, self._order)
         member.links.add_user(self.broadcast)
@@ -102,7 +100,7 @@ class Publishing(FrontendPart[Subscriber]):
         self.leader_watch = LeaderWatch(member, self.deliver)
         self._event_loop = member.event_loop
         self._is_joining = True
-        self._joining_until_ms = 0
+        self._first_tick_ms: int | None = None
         self._queue: deque[tuple[Iterator[int], Callable[[], None]]] = deque()
         """Messages that wait, and what to call when they are sent. The iterators send them, and yield the work of each
         step, as a number of copies."""
@@ -136,6 +134,8 @@ class Publishing(FrontendPart[Subscriber]):
         self.key_events.look()
 
     def on_tick(self, now_ms: int) -> bool:
+        if self._first_tick_ms is None:
+            self._first_tick_ms = now_ms
         self.broadcast.on_tick(now_ms)
         self.key_events.on_tick()
         self.ordering.on_tick(now_ms)
@@ -158,10 +158,10 @@ class Publishing(FrontendPart[Subscriber]):
         """Whether a message has to wait, because this member has just started, and is not connected to all others yet.
         Clients send all that they have kept as soon as their member is back."""
         if self._is_joining:
-            member, now_ms = self.member, self.member.now_ms()
-            self._joining_until_ms = self._joining_until_ms or now_ms + JOINING_MS
+            member = self.member
+            is_new = self._first_tick_ms is None or member.now_ms() - self._first_tick_ms < JOINING_MS
             is_connected = all(member.links.get(member_id) is not None for member_id in self.broadcast.others)
-            self._is_joining = not is_connected and now_ms < self._joining_until_ms
+            self._is_joining = is_new and not is_connected
         return self._is_joining
 
     def _on_audience_changed(self, kind: NameKind, name: bytes) -> None:
@@ -182,9 +182,9 @@ class Publishing(FrontendPart[Subscriber]):
         return self._publish([Publication(CHANNEL_KINDS[name], channel, text) for name, channel, text in commands])
 
     def _publish(self, publications: list[Publication]) -> list[int]:
-        """Return the number of subscribers of each message. Hot."""
+        """Return the number of subscribers of each message."""
         if self.key_events.missed:
-            self.key_events.go_on()
+            self.key_events.resume()
         counts: list[int] = []
         is_awaited = False
         after = self._preceding() if self.audiences.has_clients else ()
@@ -209,7 +209,7 @@ class Publishing(FrontendPart[Subscriber]):
 
     def _publish_later(self, publications: list[Publication]) -> None:
         """Like `_publish`, but channels are compared with the patterns when a pass has time for it."""
-        self.key_events.go_on()
+        self.key_events.resume()
         position = self.broadcast.publish(publications, is_awaited=True)
         self._order_or_drop(MessageRange(publications, position, self._preceding()))
 
@@ -325,7 +325,7 @@ class Publishing(FrontendPart[Subscriber]):
     def may_publish(self) -> bool:
         """Whether this pass may compare another client's message with the patterns."""
         if self._compared >= COPIES_PER_PASS:
-            self._go_on_soon()
+            self._resume_soon()
         return self._compared < COPIES_PER_PASS
 
     @property
@@ -342,12 +342,12 @@ class Publishing(FrontendPart[Subscriber]):
             self._copies = max(0, self._copies - COPIES_PER_PASS)
         return self._copies < COPIES_PER_PASS
 
-    def _go_on_soon(self) -> None:
+    def _resume_soon(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
             self._event_loop.call_soon(self)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Go on with the queue in the next pass."""
         self._is_scheduled = False
         self._pass_ms = -1
@@ -366,7 +366,7 @@ class Publishing(FrontendPart[Subscriber]):
                 queue.popleft()
                 when_sent()
         if queue:
-            self._go_on_soon()
+            self._resume_soon()
 
     def _send_each(self, publications: Sequence[Publication], connected_until_ms: int) -> Iterator[int]:
         for run in _runs(publications):

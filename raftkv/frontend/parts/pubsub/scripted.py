@@ -1,7 +1,5 @@
 """PUBLISH and SPUBLISH as scripts, for messages that the state machine must publish among those of other scripts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _SCRIPTS: Final = {name: b"return redis.call('%b', ARGV[1], ARGV[2])" % name for name in (b"publish", b"spublish")}

@@ -8,8 +8,6 @@ A member that gets more messages than it can deliver must still hear the leader.
 flight. Frames that wait too long, or are too many, are replaced by one frame that reports the gap.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import chain
 from typing import Final
@@ -42,7 +40,10 @@ class KeptFrame(msgspec.Struct, frozen=True, gc=False):
 
 
 class SendQueue:
-    """moved_ms: when the member last had nothing to deliver, or confirmed something."""
+    """The unconfirmed frames for one member.
+
+    moved_ms: when the member last had nothing to deliver, or confirmed something.
+    """
 
     def __init__(self) -> None:
         self.is_linked = False

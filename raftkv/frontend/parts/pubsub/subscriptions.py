@@ -7,8 +7,6 @@ An `Audience` has the clients of this member. It also knows how many clients of 
 that PUBLISH and PUBSUB can count them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple, Protocol
@@ -22,7 +20,7 @@ from raftkv.machine.subscribers import SubscriberTable
 from raftkv.wire.resp_encode import encode_pushes
 
 NAME_BYTES_MAX: Final = 1024
-"""The longest name of a channel or pattern. Each message is compared with all patterns."""
+"""The longest name of a channel or pattern. The work of matching a channel against a pattern grows with both."""
 
 NAME_TOO_LONG: Final = Error(f"ERR the name of a channel can have at most {NAME_BYTES_MAX} bytes")
 

@@ -1,11 +1,9 @@
 """`raftkv.View`, which an extension implements, and `raftkv.KeyReader`, with which a view reads keys."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import AbstractContextManager
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from raftkv.machine.query_memory import QueryMemory
 from raftkv.redis.engine.database import Database
@@ -15,7 +13,7 @@ from raftkv.redis.types.module.value import ModuleValue
 
 T = TypeVar("T")
 
-Steps: TypeAlias = Generator[Any, Any, T]
+Steps = Generator[Any, Any, T]
 """A generator that returns a T. A bare ``yield`` lets other clients run, so yield after about a millisecond."""
 
 
@@ -105,7 +103,7 @@ class KeyReader:
         value: Any = self._db.values.get(key)
         return value.members if type(value) is Hash.packed_form or isinstance(value, Hash) else None
 
-    def get(self, key: bytes, cls: type[T]) -> T | None:
+    def get[T](self, key: bytes, cls: type[T]) -> T | None:
         """Return a copy of a value, whose class may belong to any loaded extension. None: the key is missing or has
         another type."""
         stored, kind = self._db.values.get(key), self._types.get(cls)

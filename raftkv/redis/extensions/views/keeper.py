@@ -4,8 +4,6 @@ A view exists while it is in its database's catalog or is queried, and for LINGE
 changes, the old view can stay as the *predecessor* of the new one until that is built.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -41,7 +39,9 @@ RETRY_MS_MAX: Final = 60_000
 
 @dataclass(eq=False)
 class ViewSlot:
-    """live: None until it is opened, after a failure, and if the catalog entry has no view.
+    """The state of one view on this member.
+
+    live: None until it is opened, after a failure, and if the catalog entry has no view.
     stopped: after a build that did not fit into memory, an empty view that answers partial queries.
     is_new: whether its catalog entry has just been made, so that no client can have seen the whole view.
     room_bytes: the room for views when the build began. After it has stopped, the room that the next one waits for.
@@ -85,7 +85,8 @@ class _DatabaseViews:
         slot.live, self._by_prefix = live, None
 
     def _on_change(self, key: bytes) -> None:
-        """Hot. It runs inside a log entry, so it calls no code of an extension."""
+        """Add a changed key to the backlog of each view that covers it. This runs inside a log entry, for each change,
+        so it calls no code of an extension."""
         if self._by_prefix is None:
             self._by_prefix = self._prefix_tables()
         for length, table in self._by_prefix.items():
@@ -118,7 +119,10 @@ class _DatabaseViews:
 
 
 class ViewKeeper(Views):
-    """factories: by extension and version. types: those of all extensions."""
+    """The views of all databases on this member.
+
+    factories: by extension and version. types: those of all extensions.
+    """
 
     def __init__(
         self,
@@ -382,7 +386,7 @@ class ViewKeeper(Views):
 
 def _contents_of(db: Database) -> object:
     """Return an object that is replaced when all keys are, as by a snapshot, SWAPDB or a move."""
-    return db.hashes
+    return db.expiring
 
 
 def _run_timer(slot: ViewSlot, host: ProcedureHost) -> Steps[None]:

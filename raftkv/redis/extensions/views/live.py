@@ -1,7 +1,5 @@
 """One view of a member, with the keys that it has yet to see and its unfinished queries."""
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -23,7 +21,10 @@ HasTime = Callable[[], bool]
 
 @dataclass
 class OpenQuery:
-    """owner_version: when its steps began. is_restarted: a handover has interrupted it before."""
+    """A query that has begun, and that later reads continue.
+
+    owner_version: when its steps began. is_restarted: a handover has interrupted it before.
+    """
 
     steps: Steps[bytes | list[bytes]]
     asked_ms: int
@@ -34,7 +35,7 @@ class OpenQuery:
 
 def owner_version_of(db: Database) -> int:
     """A number that changes when keys move to or from this shard."""
-    owner = db.keyspace.spread.get(db.number)
+    owner = db.keyspace.sharded.get(db.number)
     return -1 if owner is None else owner.version
 
 

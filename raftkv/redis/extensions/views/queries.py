@@ -1,7 +1,5 @@
 """Executes the internal read QUERYVIEW: one slice of a query. `messages.py` has the protocol."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec
@@ -136,7 +134,8 @@ class ViewQueries:
         return running
 
     def _compute(self, running: OpenQuery) -> _Outcome:
-        """Only the first unfinished query of a round gets a full slice, so that short ones need not wait for long."""
+        """Run a query for one slice. Only the first unfinished query of a round gets a full slice, so that short ones
+        need not wait for long."""
         has_time = self._keeper.timer(SLICE_NS // 8 if self._has_run else SLICE_NS)
         try:
             next(running.steps)

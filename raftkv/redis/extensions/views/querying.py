@@ -5,8 +5,6 @@ The next ordinary read confirms that the shard still owns the keys of such a res
 its predecessor answer. A partial result is the last resort, and only for the first build of a view.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

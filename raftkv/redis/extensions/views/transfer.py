@@ -1,7 +1,5 @@
 """Sends a large result of a query over several reads, so that it needs neither a long pause nor a large message."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 
@@ -13,7 +11,10 @@ ANSWER_BYTES: Final = 1 << 20
 
 
 class ResultTransfer:
-    """sent, digest: the number and the digest of the parts that were taken."""
+    """The parts of a result that remain to be sent.
+
+    sent, digest: the number and the digest of the parts that were taken.
+    """
 
     def __init__(self, parts: list[bytes], memory: QueryMemory) -> None:
         self.parts = deque(parts)

@@ -1,227 +1,44 @@
-"""A hash whose fields may have deadlines. A `Hash` becomes one with its first deadline, so other hashes pay nothing.
+"""A hash whose fields may have deadlines (types/expiring.py)."""
 
-Deadlines are like those of keys (engine/deadlines.py). A field has *expired* if the last applied entry has reached its
-deadline. It is a part of the state until an entry removes it (engine/field_expiry.py). Meanwhile, reads get a
-`LivingHash`, which hides it.
-"""
-
-from __future__ import annotations
-
-from collections.abc import Callable, Container, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Iterator
 from itertools import chain
-from random import Random
-from typing import Any, Final, Protocol, Self, cast
+from typing import Final, Self
 
-from raftkv.redis.engine.deadlines import RELATIVE_MS_MIN, Now, count_absolute, first_names, is_absolute
-from raftkv.redis.engine.overlay import Overlay, with_frozen_view
-from raftkv.redis.engine.sizes import block_bytes
-from raftkv.redis.engine.tables import HashTable, copy_of, deadline_bytes, free_mapping_later, grown
-from raftkv.redis.engine.values import LISTED_MAX, WithTimes, later
+from raftkv.redis.engine.deadlines import Now
+from raftkv.redis.engine.values import WithTimes
+from raftkv.redis.types.expiring import EXPIRING_SLOTS, LIVING_SLOTS, Expiring, Living
 from raftkv.redis.types.hash.value import Hash
-from raftkv.redis.types.order import PAIR_BYTES, Order
-
-DATE_MS_MAX: Final = 2**46 - 1
-"""The latest end of a field, as in Redis: in the year 4199."""
 
 FIRST_PIECES: Final = {True: b"listpackex", False: b"hashtableex"}
 """Whether the hash is compact -> its first piece in a snapshot."""
 
-UNORDERED_MAX: Final = 32
-"""Up to this many deadlines are searched, and need no memory for an order. This limit is no part of the state."""
 
-_PASSED_PER_UNIT: Final = 3
-"""How many expired fields a read passes over in one cost unit."""
-
-_DRAW_COST: Final = 8
-_DRAWS_MAX: Final = 100
-"""How often a field is drawn, if the drawn ones have expired. Then the others are listed."""
+class LivingHash(Living, Hash):
+    __slots__ = LIVING_SLOTS
 
 
-QueueEntry = tuple[bytes, int] | tuple[bytes, int, int]
-"""The key of a hash, and its earliest deadline of each kind, in ascending order."""
-
-
-class Queue(Protocol):
-    """See `HashQueue`."""
-
-    def enter(self, key: bytes, value: ExpiringHash) -> QueueEntry: ...
-    def leave(self, entry: QueueEntry) -> None: ...
-
-
-class ExpiringHash(Hash, WithTimes):
-    """`set` keeps the deadline of a field, and `discard` removes it.
-
-    deadlines: field -> deadline. Anybody may read it. Its order is no part of the state.
-    queue, entry: the `HashQueue` that has this hash, and its entry there; None if there is none.
-    """
-
-    __slots__ = ("_order", "deadlines", "entry", "queue")
+class ExpiringHash(Expiring, Hash, WithTimes):
+    __slots__ = EXPIRING_SLOTS
     pieces_per_member = 3
-
-    def __init__(
-        self,
-        members: MutableMapping[bytes, bytes] | None = None,
-        deadlines: MutableMapping[bytes, int] | None = None,
-        *,
-        is_compact: bool = True,
-    ) -> None:
-        super().__init__(members, is_compact=is_compact)
-        self.deadlines: MutableMapping[bytes, int] = {} if deadlines is None else grown(deadlines)
-        self.queue: Queue | None = None
-        self.entry: QueueEntry | None = None
-        self._order: Order | None = None
-        """(deadline, field) in order, if there are many."""
-
-        if len(self.deadlines) > UNORDERED_MAX:
-            self._order = Order(self.deadlines)
-
-    @classmethod
-    def in_place_of(cls, plain: Hash) -> Self:
-        """Return a hash with the fields of `plain`, which becomes empty."""
-        made = cls(is_compact=plain.is_compact)
-        made.members, plain.members = plain.members, made.members
-        made._index, plain._index = plain._index, None
-        return made
-
-    def __del__(self, free_later: Callable[[MutableMapping[bytes, Any]], None] = free_mapping_later) -> None:
-        self.leave_queue()
-        for table in (self.members, self.deadlines):
-            free_later(table)
+    letter = "h"
 
     @property
     def encoding(self) -> str:
         return "listpackex" if self.is_compact else "hashtable"
 
-    # Deadlines
-
-    def expire_at(self, field: bytes, deadline_ms: int) -> None:
-        """Set the deadline of an existing field. Then call `Database.note_deadlines`."""
-        deadlines, order = self.deadlines, self._order
-        if field not in deadlines:
-            if type(self.members) is HashTable:
-                field = self.members.stored_key(field)
-                self.deadlines = deadlines = grown(deadlines)
-            else:
-                field = _SameName(field).stored_in(self.members)
-            if order is not None:
-                order.put(deadline_ms, field)
-        elif order is not None:
-            order.move(deadlines[field], deadline_ms, field)
-        deadlines[field] = deadline_ms
-        if order is None and len(deadlines) > UNORDERED_MAX:
-            self._order = Order(dict(deadlines))
-
-    def persist(self, field: bytes) -> bool:
-        """Remove the deadline of a field. Return whether it had one."""
-        deadline_ms = self.deadlines.pop(field, None)
-        if deadline_ms is None:
-            return False
-        if self._order is not None:
-            self._order.take(deadline_ms, field)
-        if self.entry is not None and deadline_ms in (self.entry[1], self.entry[-1]):
-            self._tell_queue()
-        return True
-
-    def discard(self, name: bytes) -> bool:
-        self.persist(name)
-        return super().discard(name)
-
-    def is_entered(self, deadline_ms: int, key: bytes) -> bool:
-        return self.entry is not None and self.entry[0] == key and deadline_ms in (self.entry[1], self.entry[-1])
-
-    def leave_queue(self) -> None:
-        if self.queue is not None and self.entry is not None:
-            self.queue.leave(self.entry)
-            self.queue = self.entry = None
-
-    def _tell_queue(self) -> None:
-        """The first deadline may be gone."""
-        if not self.deadlines:
-            self.leave_queue()
-        elif self.queue is not None and self.entry is not None:
-            self.queue.enter(self.entry[0], self)
-
-    def queue_entry(self, key: bytes) -> QueueEntry:
-        """There must be a deadline."""
-        order = self._order
-        first_ms = min(self.deadlines.values()) if order is None else int(order.pairs(0, 1)[0][0])
-        if first_ms >= RELATIVE_MS_MIN:
-            return key, first_ms
-        if order is None:
-            relative_ms = min((each for each in self.deadlines.values() if not is_absolute(each)), default=None)
-        else:
-            split = count_absolute(order)
-            relative_ms = int(order.pairs(split, split + 1)[0][0]) if split < len(order) else None
-        return (key, first_ms) if relative_ms is None else (key, first_ms, relative_ms)
-
-    def count_expired(self, now: Now) -> int:
-        if self._order is None:
-            now_ms = now.time_ms
-            return len([each for each in self.deadlines.values() if each <= now_ms and now.has_reached(each)])
-        return sum(map(len, now.reached(self._order)))
-
-    def all_expired(self, now: Now) -> bool:
-        """Whether all fields have expired."""
-        return len(self.deadlines) == len(self.members) == self.count_expired(now)
-
-    def remove_expired(self, now: Now, most: int) -> list[bytes]:
-        """Remove at most `most` expired fields, in the order of (deadline, field). Return them."""
-        if self._order is None:
-            pairs = sorted([(each, field) for field, each in self.deadlines.items() if now.has_reached(each)])
-            fields = [field for _, field in pairs[:most]]
-        else:
-            dated, timed = now.reached(self._order)
-            fields = first_names(self._order, (dated, timed), most)
-            self._order.cut(timed.start, timed.start + max(0, len(fields) - len(dated)))
-            self._order.cut(0, min(len(fields), len(dated)))
-        deadlines, discard = self.deadlines, super().discard
-        for field in fields:
-            del deadlines[field]
-            discard(field)
-        self._tell_queue()
-        return fields
-
-    # As a collection
-
-    def copy(self) -> Self:
-        return type(self)(copy_of(self.members), copy_of(self.deadlines), is_compact=self.is_compact)
-
-    def layered_copy(self) -> Self:
-        """The order of the deadlines would have to be built anyway."""
-        return self.copy()
-
-    def changes_aside(self) -> int:
-        return super().changes_aside() + (self.deadlines.changes_aside() if isinstance(self.deadlines, Overlay) else 0)
-
-    def frozen_copy(self) -> Self:
-        """The copy has no order, which only changes need."""
-        if len(self) <= LISTED_MAX:
-            frozen_copy = type(self)(dict(self.members), is_compact=self.is_compact)
-            frozen_copy.deadlines = dict(self.deadlines)
-            return frozen_copy
-        frozen_copy = super().frozen_copy()
-        self.deadlines, frozen_copy.deadlines = with_frozen_view(self.deadlines)
-        return frozen_copy
-
-    def merge_changes(self, budget: int) -> bool:
-        if isinstance(self.deadlines, Overlay) and self.deadlines.merge(budget):
-            self.deadlines = self.deadlines.base
-        return super().merge_changes(budget) and not isinstance(self.deadlines, Overlay)
-
-    def size_bytes(self, samples: int) -> int:
-        each = deadline_bytes(self.deadlines) + (0 if self._order is None else PAIR_BYTES)
-        return super().size_bytes(samples) + block_bytes(self.deadlines) + each * len(self.deadlines)
+    def living(self, now: Now, expired: int, spend: Callable[[int], None]) -> LivingHash:
+        return LivingHash(self, now, expired, spend)
 
     def digest_parts(self) -> Iterator[bytes]:
         return self._with_deadlines(self.sorted_members())
 
     def pieces(self) -> Iterator[bytes]:
-        """After the first piece: field, value, and deadline as text. The text is empty if there is no deadline."""
+        """Yield the first piece, and then each field, its value, and its deadline as text. The text is empty if there
+        is no deadline."""
         return self._with_deadlines(iter(self.members.items()))
 
     def _with_deadlines(self, pairs: Iterator[tuple[bytes, bytes]]) -> Iterator[bytes]:
-        deadlines = self.deadlines
-        triples = ((field, value, b"%d" % deadlines[field] if field in deadlines else b"") for field, value in pairs)
+        triples = ((field, value, self.deadline_text(field)) for field, value in pairs)
         return chain([FIRST_PIECES[self.is_compact]], chain.from_iterable(triples))
 
     @classmethod
@@ -229,115 +46,3 @@ class ExpiringHash(Hash, WithTimes):
         fields = pieces[1::3]
         deadlines = {field: int(text) for field, text in zip(fields, pieces[3::3], strict=True) if text}
         return cls(dict(zip(fields, pieces[2::3], strict=True)), deadlines, is_compact=pieces[0] == FIRST_PIECES[True])
-
-    def add_chunk(self, chunk: Self) -> None:
-        Hash.add_chunk(self, chunk)
-        for field, deadline_ms in chunk.deadlines.items():
-            self.expire_at(field, deadline_ms)
-
-    def shift_times(self, shift_ms: int) -> None:
-        self.convert_deadlines(lambda each: later(each, shift_ms))
-
-    def convert_deadlines(self, convert: Callable[[int], int]) -> None:
-        """The value was just decoded: it has no copy, and no key holds it."""
-        self.deadlines = grown({field: convert(each) for field, each in self.deadlines.items()})
-        if self._order is not None:
-            self._order = Order(self.deadlines)
-
-
-class _SameName:
-    """Finds the bytes object that a dict uses as its key, so that a second dict can share it. A copy of the name would
-    cost 64 bytes or more for each field. A dict has no method for this, but a look-up passes its key to `__eq__`."""
-
-    __slots__ = ("_name",)
-
-    def __init__(self, name: bytes) -> None:
-        self._name = name
-
-    def stored_in(self, table: Container[object]) -> bytes:
-        table.__contains__(self)
-        return self._name
-
-    def __hash__(self) -> int:
-        return hash(self._name)
-
-    def __eq__(self, key: object) -> bool:
-        if key != self._name:
-            return False
-        self._name = key
-        return True
-
-
-class LivingHash(Hash):
-    """The fields of a hash that have not expired `now`, for one command that reads.
-
-    expired: how many fields have expired.
-    spend: counts cost units of work. A short reply may have to pass over a million expired fields.
-    """
-
-    __slots__ = ("_listed", "_living", "_whole", "deadlines")
-
-    def __init__(self, whole: ExpiringHash, now: Now, expired: int, spend: Callable[[int], None]) -> None:
-        super().__init__(is_compact=whole.is_compact)
-        self._whole = whole
-        self._living = _LivingFields(whole, now, expired, spend)
-        self._listed: list[bytes] = []
-        self.members = cast(MutableMapping[bytes, bytes], self._living)
-        self.deadlines = whole.deadlines
-
-    @property
-    def encoding(self) -> str:
-        return self._whole.encoding
-
-    def page(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        cursor, fields = self._whole.page(cursor, count)
-        return cursor, [field for field in fields if field in self._living]
-
-    def draw(self, generator: Random) -> bytes:
-        if not self._listed:
-            for _ in range(_DRAWS_MAX):
-                if (field := self._whole.draw(generator)) in self._living:
-                    return field
-                self._living.spend(_DRAW_COST)
-            self._listed = list(self._living)
-        return generator.choice(self._listed)
-
-    def size_bytes(self, samples: int) -> int:
-        return self._whole.size_bytes(samples)
-
-    def changes_aside(self) -> int:
-        return self._whole.changes_aside()
-
-    def frozen_copy(self) -> Self:
-        living = self._living
-        living.spend(living.expired // _PASSED_PER_UNIT)  # now, because the copy is read when the command is over
-        return type(self)(self._whole.frozen_copy(), living.now, living.expired, lambda _: None)
-
-    def merge_changes(self, budget: int) -> bool:
-        return self._whole.merge_changes(budget)
-
-
-class _LivingFields(Mapping[bytes, bytes]):
-    """The `members` of a `LivingHash`."""
-
-    __slots__ = ("_whole", "expired", "now", "spend")
-
-    def __init__(self, whole: ExpiringHash, now: Now, expired: int, spend: Callable[[int], None]) -> None:
-        self._whole, self.now, self.expired, self.spend = whole, now, expired, spend
-
-    def __getitem__(self, field: bytes) -> bytes:
-        if self.now.has_reached(self._whole.deadlines.get(field, self.now.time_ms + 1)):
-            raise KeyError(field)
-        return self._whole.members[field]
-
-    def __len__(self) -> int:
-        return len(self._whole) - self.expired
-
-    def __iter__(self) -> Iterator[bytes]:
-        self.spend(self.expired // _PASSED_PER_UNIT)
-        deadline_of, now_ms, has_reached = self._whole.deadlines.get, self.now.time_ms, self.now.has_reached
-        return (
-            field
-            for field in self._whole.members
-            if (each := deadline_of(field, now_ms + 1)) > now_ms or not has_reached(each)
-        )

@@ -11,8 +11,6 @@ CANDIDATE_HASH_LISTPACK   as HASH_LISTPACK_WITH_DATES, without the first date
 ========================  ==========================================================================================
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from math import inf
@@ -24,9 +22,11 @@ from raftkv.redis.engine.deadlines import Now, date_of
 from raftkv.redis.rdb import Malformed, listpack, type_numbers
 from raftkv.redis.rdb.exporting import ExportTarget, MemberEncoder
 from raftkv.redis.rdb.fields import FieldReader, FieldWriter, encoded_length, encoded_string
-from raftkv.redis.rdb.importing import Arguments, DeadlineOf, LargeValue
+from raftkv.redis.rdb.importing import Arguments, LargeValue
 from raftkv.redis.rdb.walk import DATE_BYTES, ValueWalk
-from raftkv.redis.types.hash.expiring import DATE_MS_MAX, ExpiringHash
+from raftkv.redis.types.expiring import DATE_MS_MAX
+from raftkv.redis.types.expiring_rdb import checked_date, dates_of, read_date
+from raftkv.redis.types.hash.expiring import ExpiringHash
 from raftkv.redis.types.hash.value import Hash
 
 DatedField = tuple[bytes, bytes, int | None]
@@ -40,44 +40,27 @@ def dated_fields(reader: FieldReader, type_number: int) -> Iterator[DatedField]:
     Raises Malformed."""
     if type_number == type_numbers.HASH_WITH_DATES:
         for _ in range(reader.count()):
-            yield reader.string(), reader.string(), _checked(_date(reader), none=-1)
+            yield reader.string(), reader.string(), checked_date(read_date(reader), none=-1)
     elif type_number in (type_numbers.HASH_WITH_TIMES, type_numbers.CANDIDATE_HASH):
-        first_ms = _date(reader) if type_number == type_numbers.HASH_WITH_TIMES else 1
+        first_ms = read_date(reader) if type_number == type_numbers.HASH_WITH_TIMES else 1
         for _ in range(reader.count()):
             time = reader.length()
-            yield reader.string(), reader.string(), _checked(first_ms + time - 1) if time else None
+            yield reader.string(), reader.string(), checked_date(first_ms + time - 1) if time else None
     else:
         if type_number == type_numbers.HASH_LISTPACK_WITH_DATES:
-            _date(reader)
+            read_date(reader)
         elements = reader.members(listpack.unpack)
         if len(elements) % 3:
             raise Malformed("the last field is incomplete")
         for at in range(0, len(elements), 3):
-            yield elements[at], elements[at + 1], _checked(parse_integer(elements[at + 2]), none=0)
-
-
-def _date(reader: FieldReader) -> int:
-    return int.from_bytes(reader.take(DATE_BYTES), "little", signed=True)
-
-
-def _checked(date_ms: int | None, none: int | None = None) -> int | None:
-    """`none`: the number that stands for no date."""
-    if date_ms is not None and date_ms == none:
-        return None
-    if date_ms is None or date_ms < 0:
-        raise Malformed("the end of a field is not a date")
-    return min(date_ms, DATE_MS_MAX)
+            yield elements[at], elements[at + 1], checked_date(parse_integer(elements[at + 2]), none=0)
 
 
 def write_expiring_hash(writer: FieldWriter, value: Hash) -> int | None:
     """Write a hash as Redis does, and return the number of its type. If no field has a deadline, write nothing and
     return None."""
-    deadlines, ahead_ms = value.deadlines, writer.date_ahead_ms
-    dates = {
-        field: max(1, min(date_of(deadlines[field], ahead_ms), DATE_MS_MAX))
-        for field in value.members
-        if field in deadlines
-    }
+    ahead_ms = writer.date_ahead_ms
+    dates = dates_of(value, ahead_ms)
     if not dates:
         return None
     first_ms = min(dates.values())
@@ -112,16 +95,6 @@ def skip_expiring_hash(walk: ValueWalk, type_number: int) -> None:
             walk.skip_strings(2)
     else:
         walk.skip_strings(1)
-
-
-def with_other_deadlines(value: ExpiringHash, deadline_of: DeadlineOf) -> ExpiringHash | None:
-    """Change the deadlines of a hash, which are dates, and return it. None: no field is left."""
-    for field, date_ms in list(value.deadlines.items()):
-        if (changed_ms := deadline_of(date_ms)) is None:
-            value.discard(field)
-        else:
-            value.expire_at(field, changed_ms)
-    return value or None
 
 
 def import_expiring_hash(large: LargeValue) -> Iterator[Arguments]:

@@ -1,9 +1,8 @@
-"""Hashes in RDB. Those with fields that expire are in expiring_rdb.py.
+"""Hashes in RDB. Those with fields that expire are in expiring_rdb.py, and those with a template in
+template_rdb.py.
 
 A large hash is written in the order of insertion, where Redis has that of its hash table.
 """
-
-from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -17,15 +16,16 @@ from raftkv.redis.rdb.fields import FieldReader, FieldWriter, Unpack
 from raftkv.redis.rdb.forms import RdbCodec, RdbForm, check_count, names_of_pairs
 from raftkv.redis.rdb.importing import Arguments, added_by
 from raftkv.redis.rdb.walk import ValueWalk, skip_string
+from raftkv.redis.types.expiring_rdb import with_other_deadlines
 from raftkv.redis.types.hash.expiring import FIRST_PIECES, ExpiringHash
 from raftkv.redis.types.hash.expiring_rdb import (
     ExpiringHashEncoder,
     dated_fields,
     import_expiring_hash,
     skip_expiring_hash,
-    with_other_deadlines,
     write_expiring_hash,
 )
+from raftkv.redis.types.hash.template_rdb import import_template_hash, skip_template_hash, template_elements
 from raftkv.redis.types.hash.value import COMPACT, Hash, longest
 
 
@@ -33,6 +33,7 @@ class HashRdb(RdbCodec):
     def forms(self) -> Mapping[int, RdbForm]:
         return {
             type_numbers.HASH: RdbForm(_hash, _skip, added_by(b"HSET", _pair)),
+            **{number: _template_form(number) for number in type_numbers.TEMPLATE_HASHES},
             type_numbers.HASH_ZIPMAP: RdbForm(_hash_from_zipmap, skip_string),
             type_numbers.HASH_ZIPLIST: RdbForm(_hash_from(ziplist.unpack), skip_string),
             type_numbers.HASH_LISTPACK: RdbForm(_hash_from(listpack.unpack), skip_string),
@@ -98,6 +99,13 @@ def _pieces_of(elements: list[bytes], thresholds: Thresholds, *, sees_lengths: b
     if is_compact and sees_lengths:
         is_compact = longest(elements) <= thresholds.hash_max_listpack_value
     return [COMPACT if is_compact else b"hashtable", *elements]
+
+
+def _template_form(type_number: int) -> RdbForm:
+    def read(reader: FieldReader, thresholds: Thresholds) -> Hash:
+        return _hash_of(template_elements(reader, type_number), thresholds, sees_lengths=True)
+
+    return RdbForm(read, partial(skip_template_hash, type_number=type_number), import_template_hash)
 
 
 def _expiring_form(type_number: int) -> RdbForm:

@@ -1,10 +1,7 @@
 """The hash type."""
 
-from __future__ import annotations
-
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from itertools import chain
-from types import MappingProxyType
 from typing import Final, Self
 
 from raftkv.compiled import has_compiled
@@ -31,9 +28,6 @@ class Hash(DictCollection[bytes]):
     type_name = "hash"
     pieces_per_member = 2
 
-    deadlines: Mapping[bytes, int] = MappingProxyType({})
-    """Field -> deadline. Only an `ExpiringHash` has any."""
-
     @property
     def encoding(self) -> str:
         return "listpack" if self.is_compact else "hashtable"
@@ -57,10 +51,6 @@ class Hash(DictCollection[bytes]):
             for at in range(0, len(pairs), 2):
                 self.put(pairs[at], pairs[at + 1])
         return len(self.members) - before
-
-    def persist(self, field: bytes) -> bool:  # noqa: ARG002
-        """Remove the deadline of a field. Return whether it had one."""
-        return False
 
     def digest_parts(self) -> Iterator[bytes]:
         yield self.encoding.encode()

@@ -13,8 +13,6 @@ shared chunk before its first change there. A full copy would touch every elemen
 milliseconds for a million.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
@@ -238,7 +236,8 @@ class ChunkedList:
         raise IndexError(index)
 
     def size_bytes(self, samples: int) -> int:
-        """See `Collection.size_bytes`."""
+        """Estimate the memory from the first `samples` elements, or from all if that is 0. See
+        `Collection.size_bytes`."""
         looked_at = min(samples, self._length) or self._length
         each = sum(map(block_bytes, islice(self, looked_at))) / max(1, looked_at)
         chunks = self._chunks

@@ -4,8 +4,6 @@ The elements are kept in chunks, so that changes at both ends are quick (chunked
 the other commands that wait for an element are in blocking.py.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 A list is cut into nodes as if its elements had been pushed at the right end. In Redis the cuts depend on its history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from itertools import chain
 from typing import Final

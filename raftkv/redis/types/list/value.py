@@ -1,7 +1,5 @@
 """The list type."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Self
 

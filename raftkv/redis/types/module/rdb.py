@@ -4,8 +4,6 @@ They share one module type, whose fields are the pieces of the value. A type wit
 module of that name writes it.
 """
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

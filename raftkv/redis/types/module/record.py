@@ -1,7 +1,5 @@
 """The one record for the types of all extensions. Their commands are made in `redis/extensions/`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.documentation import CommandDocs

@@ -3,8 +3,6 @@
 So snapshots, digests and slot moves need no code of the extension.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Mapping
@@ -25,7 +23,7 @@ def is_module_type(name: str) -> bool:
 
 
 class ModuleValue(Collection):
-    """version: that of the extension that has encoded the chunks."""
+    """A stored value of an extension's type. version: that of the extension that has encoded the chunks."""
 
     __slots__ = ("_content", "type_name", "version")
     encoding = "raw"
@@ -54,7 +52,7 @@ class ModuleValue(Collection):
 
     @classmethod
     def from_pieces(cls, pieces: list[bytes]) -> Self:
-        """Raises ValueError."""
+        """Decode the type's name, the version and the chunks. Raises ValueError."""
         name, version, *chunks = pieces
         return cls(sys.intern(name.decode()), int(version), tuple(chunks))
 

@@ -5,8 +5,6 @@ where it differs between processes: the order of a stored result is a part of th
 members of the cluster.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -20,6 +18,7 @@ from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.packed import packed
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import at_least
+from raftkv.redis.types.set.expiring import ExpiringSet
 from raftkv.redis.types.set.value import Set, are_integers
 
 command: Final = Specs("set", acl="set")
@@ -90,6 +89,8 @@ def _list(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[b
 
 def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[bytes]) -> Reply:
     """An empty result removes the key."""
+    if db.overdue:
+        db.remove_expired_members(argv)
     sets: Sets = [db.fetch_to_remove(name, Set) for name in argv[2:]]
     members = ever_added = dict.fromkeys(combine(sets))
     if combine is _difference and _redis_removes(sets):
@@ -99,12 +100,32 @@ def _store(combine: Callable[[Sets], Iterable[bytes]], db: Database, argv: list[
         ever_added = dict.fromkeys(sets[0].members)
         members = dict.fromkeys([member for member in ever_added if member in members])
     is_small = len(ever_added) <= db.keyspace.thresholds.set_max_intset_entries
+    if ever_added is not members and sets[0] is not None and sets[0].deadlines:
+        is_small = False
     result = Set(members, is_compact=is_small and are_integers([*ever_added]))
-    if result:
+    if deadlines := _deadlines_of(
+        db, members, sets[:1] if combine is _difference else sets, is_union=combine is _union
+    ):
+        db.replace(argv[1], ExpiringSet(members, deadlines))
+        db.note_deadlines(argv[1])
+    elif result:
         db.replace(argv[1], packed(result))
     elif db.fetch_stored(argv[1]) is not None:
         db.remove(argv[1])
     return len(result)
+
+
+def _deadlines_of(db: Database, members: Mapping[bytes, Any], sets: Sets, *, is_union: bool) -> dict[bytes, int]:
+    """A member of a union gets the latest of its deadlines, and any other the earliest. As in Redis, a set in which it
+    has none does not count."""
+    deadlines: dict[bytes, int] = {}
+    for source in _without_repeats(each.deadlines for each in sets if each is not None and each.deadlines):
+        running_ms, choose = db.keyspace.now.running_ms, max if is_union else min
+        names = list(within(*((source, [members]) if len(source) < len(members) else (members, [source]))))
+        db.keyspace.budget.add(len(names))
+        for name in names:
+            deadlines[name] = choose(deadlines.get(name, source[name]), source[name], key=running_ms)
+    return deadlines
 
 
 def _redis_removes(sets: Sets) -> bool:

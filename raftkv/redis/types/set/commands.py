@@ -5,8 +5,6 @@ It becomes a "hashtable" with the first member that is no integer, or when it ha
 back.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import SYNTAX
@@ -15,10 +13,11 @@ from raftkv.commands.specs import Specs
 from raftkv.compiled import has_compiled
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.values import LISTED_MAX
-from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE
+from raftkv.redis.engine.versions import DRAWN_PLACES_SINCE, VALKEY_9_2_OPTIONS_SINCE
 from raftkv.redis.handlers import costs
-from raftkv.redis.handlers.arguments import at_least, signed_count
+from raftkv.redis.handlers.arguments import at_least, has_last_option, signed_count
 from raftkv.redis.handlers.scan import scan_members
+from raftkv.redis.lookups import missing_key
 from raftkv.redis.types.set.value import Set
 
 command: Final = Specs("set", acl="set")
@@ -32,6 +31,8 @@ command: Final = Specs("set", acl="set")
 def sadd(db: Database, argv: list[bytes]) -> Reply:
     name, members = argv[1], argv[2:]
     target = db.fetch_to_add(name, Set, members)
+    if db.overdue:
+        db.remove_expired(name, target, members)
     added = target.add_all(members, db.keyspace.thresholds)
     if added:
         db.put_or_touch(name, target)
@@ -43,6 +44,8 @@ def srem(db: Database, argv: list[bytes]) -> Reply:
     target = db.fetch_to_remove(argv[1], Set)
     if target is None:
         return 0
+    if db.overdue:
+        db.remove_expired(argv[1], target, argv[2:])
     removed = sum(map(target.discard, argv[2:]))
     if removed:
         db.touch_or_remove(argv[1], target)
@@ -51,21 +54,41 @@ def srem(db: Database, argv: list[bytes]) -> Reply:
 
 @command("smove", 4, "write fast", keys="RW access delete; RW insert at 2")
 def smove(db: Database, argv: list[bytes]) -> Reply:
-    """Replies 1 if the member was in the source set, even if the target set already had it."""
+    """Replies 1 if the member was in the source set, even if the target set already had it. The member has the same
+    deadline in the target as it had in the source."""
     _, source_name, target_name, member = argv
     if db.fetch_stored(source_name) is None:
         return 0
     source, target = db.fetch_to_remove(source_name, Set), db.fetch_to_remove(target_name, Set)
     assert source is not None
+    if db.overdue:
+        db.remove_expired(source_name, source, [member])
     if source is target:
         return int(member in source.members)
+    deadline_ms = source.deadlines.get(member)
     if not source.discard(member):
         return 0
     db.touch_or_remove(source_name, source)
     target = db.fetch_to_add(target_name, Set, [member])
+    if db.overdue:
+        db.remove_expired(target_name, target, [member])
     if target.add_all([member], db.keyspace.thresholds):
         db.put_or_touch(target_name, target)
+        if db.has_observers:
+            db.tell(target_name, b"sadd", "s")
+    if deadline_ms is not None or member in target.deadlines:
+        _set_deadline(db, target_name, target, member, deadline_ms)
     return 1
+
+
+def _set_deadline(db: Database, key: bytes, target: Set, member: bytes, deadline_ms: int | None) -> None:
+    if deadline_ms is None:
+        target.persist(member)
+    else:
+        db.with_deadlines(key, target).expire_at(member, deadline_ms)
+        db.note_deadlines(key)
+    db.touch(key)
+    db.tell(key, b"spersist" if deadline_ms is None else b"sexpire", "s")
 
 
 @command("spop", -2, "write fast", keys="RW access delete")
@@ -75,6 +98,8 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
     if len(argv) > 3:
         return SYNTAX
     count = at_least(0, argv[2]) if len(argv) == 3 else None
+    if db.overdue:
+        db.remove_expired_members(argv)
     target = db.fetch_to_remove(argv[1], Set)
     if count is None:
         if target is None:
@@ -105,10 +130,16 @@ def spop(db: Database, argv: list[bytes]) -> Reply:
 # Read
 
 
-@command("sismember", 3, "readonly fast", keys="RO")
+@command(
+    "sismember", -3, "readonly fast", keys="RO", new_options=(VALKEY_9_2_OPTIONS_SINCE, lambda argv: len(argv) > 3)
+)
 def sismember(db: Database, argv: list[bytes]) -> Reply:
+    """With XX, the reply for a missing key is -1."""
+    needs_key = len(argv) > 3 and has_last_option(db.keyspace, argv, b"XX")
     found = db.peek_as(argv[1], Set)
-    return int(found is not None and argv[2] in found.members)
+    if found is None:
+        return missing_key(db, argv, -1) if needs_key else 0
+    return 1 if argv[2] in found.members else 0
 
 
 @command("smismember", -3, "readonly fast", keys="RO access")

@@ -6,8 +6,6 @@ the members rising numbers, and puts them into an `Order` with these numbers as 
 the dict, and are no part of the state. A `HashTable` finds its n-th key by itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, MutableMapping, Sequence
 from random import Random
 from typing import Any, Final, Self
@@ -32,7 +30,8 @@ def are_integers(strings: list[bytes]) -> bool:
 
 
 class Set(DictCollection[Any]):
-    """`members` is a dict from each member to its number. The values mean nothing while there is no order."""
+    """A Redis set. `members` is a dict from each member to its number. The values mean nothing while there is no
+    order."""
 
     __slots__ = ("_last_number", "_order")
     type_name = "set"

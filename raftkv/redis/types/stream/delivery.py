@@ -1,8 +1,6 @@
 """XREADGROUP: deliver new entries to a consumer, those that it has not acknowledged, or those that others have had for
 too long (CLAIM)."""
 
-from __future__ import annotations
-
 from itertools import islice, takewhile
 from typing import Final
 

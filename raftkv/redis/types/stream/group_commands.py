@@ -3,12 +3,10 @@
 As in Redis, these commands do not count as changes of the key for WATCH, except for XGROUP CREATE with MKSTREAM.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import islice, repeat
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from raftkv.commands.command import Kind
 from raftkv.commands.numbers import INT64_MAX
@@ -29,6 +27,7 @@ from raftkv.redis.engine.versions import (
     CLAIM_WITHOUT_MINIMUM_SINCE,
     OPTIONS_0_3_SINCE,
     REDIS_7_4_SINCE,
+    REDIS_8_12_REPLIES_SINCE,
     REDIS_8_REPLIES_SINCE,
     SECOND_RELEASE,
 )
@@ -37,6 +36,7 @@ from raftkv.redis.handlers.arguments import integer
 from raftkv.redis.types.stream.groups import Consumer, ConsumerGroup, Pending, PendingTable
 from raftkv.redis.types.stream.ids import counted_ids, parse_id, parse_interval
 from raftkv.redis.types.stream.node import ID_MAX, as_int64
+from raftkv.redis.types.stream.producers import Producers
 from raftkv.redis.types.stream.reading import range_reply
 from raftkv.redis.types.stream.value import Stream
 
@@ -58,8 +58,6 @@ work on each member. To deliver a million entries would take as long as an elect
 
 
 _first: Final = itemgetter(0)
-
-T = TypeVar("T", Stream, ConsumerGroup)
 
 
 def found_group(
@@ -264,7 +262,7 @@ def xnack(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _check_count(ids: int) -> None:
-    """Raises Refused if XCLAIM or XNACK has too many IDs."""
+    """Check that XCLAIM or XNACK does not have too many IDs. Raises Refused."""
     if ids > costs.CLAIMED_IDS_MAX:
         raise Refused(
             f"at most {costs.CLAIMED_IDS_MAX} IDs are possible at a time; the command was not carried out",
@@ -447,7 +445,10 @@ def info_stream(db: Database, argv: list[bytes]) -> Reply:
         b"entries-added": _shown_counter(stream.entries_added, db.keyspace.version),
         b"recorded-first-entry-id": stream_id_text(stream.first_id),
     }
-    if (producers := stream.producers) is not None:
+    producers = stream.producers
+    if producers is None and not db.keyspace.is_before(REDIS_8_12_REPLIES_SINCE):
+        producers = Producers()
+    if producers is not None:
         tracked = [len(messages) for _, messages in producers.each(db.keyspace.log_time_ms)]
         told |= {
             b"idmp-duration": producers.duration_s,
@@ -481,7 +482,7 @@ def _stream_to_show(db: Database, argv: list[bytes]) -> Stream:
     return stream
 
 
-def _listed(count: int, source: T, items_of: Callable[[T], Iterable[Reply]]) -> Reply:
+def _listed[T: (Stream, ConsumerGroup)](count: int, source: T, items_of: Callable[[T], Iterable[Reply]]) -> Reply:
     """Return `count` items of a stream or a group. A long reply is made while it is being sent, from a copy."""
     if count <= LISTED_MAX:
         return [*items_of(source)]
@@ -514,6 +515,7 @@ def _full_group(stream: Stream, name: bytes, shown: int | None, ahead_ms: int, v
         b"last-delivered-id": stream_id_text(group.last_id),
         **_progress(stream, group, version),
         b"pel-count": len(group.pending),
+        **({b"nacked-count": group.count_without_consumer()} if version >= REDIS_8_12_REPLIES_SINCE else {}),
         b"pending": [
             [stream_id_text(at), each.consumer or b"", each.date_ms(ahead_ms), each.deliveries]
             for at, each in pending(group.pending)
@@ -534,7 +536,8 @@ def _progress(stream: Stream, group: ConsumerGroup, version: int) -> dict[bytes,
 
 
 def _shown_counter(number: int | None, version: int) -> int | None:
-    """After XSETID, a counter can outgrow the integers of the protocol. It then overflows, as in Redis."""
+    """Return a counter as replies show it. After XSETID, a counter can outgrow the integers of the protocol. It then
+    overflows, as in Redis."""
     return number if number is None or version < REDIS_8_REPLIES_SINCE else as_int64(number)
 
 

@@ -7,8 +7,6 @@ only in the table of the group.
 All times are running times (`Context.time_ms`).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heapreplace
@@ -229,7 +227,9 @@ class PendingTable:
 
 
 class Consumer:
-    """seen_ms: when this consumer last asked for entries.
+    """One consumer of a group.
+
+    seen_ms: when this consumer last asked for entries.
     active_ms: when it last got a new or claimed entry to acknowledge. None: never.
     pending: the entries that it has not acknowledged.
     owner: see `ConsumerGroup.own_consumer`.
@@ -249,7 +249,9 @@ PendingBatches = Iterator[tuple[Consumer | None, PendingItems]]
 
 
 class ConsumerGroup:
-    """last_id: the last ID that was delivered to the group.
+    """One consumer group of a stream.
+
+    last_id: the last ID that was delivered to the group.
 
     entries_read: how many entries of the stream come before that ID, or None if nobody can tell, because entries were
         deleted. It serves XINFO's `lag`.
@@ -321,6 +323,9 @@ class ConsumerGroup:
     def without_consumer(self) -> Iterator[tuple[int, Pending]]:
         """Yield (ID, pending entry) for those without a consumer, in the order in which they were given back."""
         return takewhile(lambda item: item[1].consumer is None, self.pending.oldest() if self.given_back else ())
+
+    def count_without_consumer(self) -> int:
+        return len(self.pending) - sum(len(consumer.pending) for consumer in self.consumers.values())
 
     def remove_consumer(self, name: bytes) -> int:
         """Remove a consumer together with its pending entries. Return how many these were."""
@@ -410,7 +415,7 @@ def _pending_from(piece: bytes, consumer: bytes | None) -> list[tuple[int, Pendi
 
 
 class _GroupHead(msgspec.Struct, array_like=True, gc=False):
-    """`given_back` is left out if it is 0: version 10 of the machine does not have it."""
+    """The stored header of a group. `given_back` is left out if it is 0: version 10 of the machine does not have it."""
 
     name: bytes
     last_id: tuple[int, int]
@@ -420,7 +425,10 @@ class _GroupHead(msgspec.Struct, array_like=True, gc=False):
 
 
 class _ConsumerHead(msgspec.Struct, array_like=True, gc=False):
-    """`active_ms` is left out if it equals `seen_ms`, as it always does in version 10 of the machine."""
+    """The stored header of a consumer.
+
+    `active_ms` is left out if it equals `seen_ms`, as it always does in version 10 of the machine.
+    """
 
     name: bytes
     seen_ms: int

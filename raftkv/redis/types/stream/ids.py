@@ -1,7 +1,5 @@
 """How commands name entries of streams."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -11,13 +11,11 @@ Redis only marks them. Their size is kept, so the size of the listpack can be co
 A node never changes: after a change, another one takes its place. So a copy shares all nodes with the original.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import compress, islice, repeat
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -26,8 +24,6 @@ from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.replies import StreamEntry
 from raftkv.compiled import has_compiled
 from raftkv.redis.rdb import listpack
-
-T = TypeVar("T")
 
 SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX: Final = 2**64 - 1
@@ -92,7 +88,7 @@ class StreamNode(msgspec.Struct, frozen=True, gc=False):
     packed: bytes
     redis_bytes: int = 0
 
-    def visible(self, contents: list[T]) -> list[T]:
+    def visible[T](self, contents: list[T]) -> list[T]:
         """Return the items of `contents` whose entries exist. `contents` has one item for each entry of `packed`."""
         hidden = self.hidden
         if not hidden & hidden + 1:  # the first ones, or none
@@ -113,7 +109,7 @@ class StreamNode(msgspec.Struct, frozen=True, gc=False):
         return self._with_hidden(self.hidden | int(bits, 2))
 
     def without_first(self, count: int) -> StreamNode:
-        """Return a node in which the first `count` entries that exist are hidden. Hot: XADD with MAXLEN."""
+        """Return a node in which the first `count` entries that exist are hidden."""
         if not self.hidden & self.hidden + 1:
             return self._with_hidden((self.hidden + 1 << count) - 1)
         return self.without(list(islice(compress(itertools.count(), self._exist()), count)))
@@ -323,7 +319,7 @@ def _sizes_that_fit(first: int, names: list[bytes], entries: list[Entry], before
     listpack may still grow.
 
     In a listpack, an entry is: flags, time and sequence number relative to the first ID, fields unless they are
-    `names`, values, number of all these. Hot: XADD.
+    `names`, values, number of all these. XADD calls this often.
     """
     first_ms, first_sequence = first >> SEQUENCE_BITS, first & SEQUENCE_MAX
     near_end = sum(map(len, names)) + 8  # 8: for the number of entries at the beginning, which may need more bytes

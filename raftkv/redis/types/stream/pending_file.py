@@ -4,8 +4,6 @@ A snapshot lists them by consumer, but an RDB file first has those of the whole 
 they are stored as sorted runs, and merged. Memory is needed for each run, of which a consumer usually has one.
 """
 
-from __future__ import annotations
-
 import heapq
 import struct
 from collections import defaultdict

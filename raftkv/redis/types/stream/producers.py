@@ -10,8 +10,6 @@ young one becomes the old one.
 All times are running times (`Context.time_ms`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from copy import copy
 from itertools import chain, islice
@@ -42,7 +40,9 @@ class _Messages(dict[bytes, tuple[int, int]]):
 
 
 class Producers:
-    """duration_s, size_max: the settings of XCFGSET.
+    """The recent messages of a stream's producers.
+
+    duration_s, size_max: the settings of XCFGSET.
     added, duplicates: how many messages were ever added, and how many were repeated.
     """
 

@@ -32,8 +32,6 @@ Redis only marks deleted entries. They are not written here, so the bytes differ
 Some versions of Redis have written wrong numbers. So a reader counts the entries itself, and takes their IDs from them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain, repeat
 from operator import lt
@@ -135,17 +133,21 @@ def _write_after_nodes(writer: FieldWriter, stream: Stream, pending_of: _Pending
 
 
 def _write_nodes(writer: FieldWriter, count: int, nodes: Iterable[tuple[int, list[bytes], list[Entry]]]) -> None:
-    """A stream has no form without listpacks, so an entry on which servers disagree causes a warning."""
+    """A stream has no form without listpacks, so an entry on which servers disagree needs a known reader."""
     unportable: list[int] = []
     writer.put_length(count)
     for first, names, entries in nodes:
         if entries and not writer.may_pack(names):  # they may be those of a deleted entry
             names = entries[0][1][::2]
-        packed = _listpack_of(first, names, entries)
+        elements = _elements_of(first, names, entries)
+        packed = listpack.pack(elements)
+        if len(packed) > listpack.ALWAYS_PORTABLE_BYTES and not listpack.are_portable(elements):
+            if writer.length_form is None:
+                unportable += (entry_id for entry_id, fields in entries if not listpack.are_portable(fields))
+            elif writer.length_form == "unpadded":
+                packed = listpack.pack_unpadded(elements)
         writer.put_strings((first.to_bytes(_ID_BYTES, "big"), packed))
         writer.flush()
-        if len(packed) > listpack.ALWAYS_PORTABLE_BYTES:
-            unportable += (entry_id for entry_id, fields in entries if not listpack.are_portable(fields))
     if unportable:
         ids = b" ".join(map(stream_id_text, unportable[:_WARNED_IDS_MAX])).decode()
         more = len(unportable) - _WARNED_IDS_MAX
@@ -161,7 +163,7 @@ def _put_id(writer: FieldWriter, entry_id: int) -> None:
     writer.put_length(entry_id & SEQUENCE_MAX)
 
 
-def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
+def _elements_of(first: int, names: list[bytes], entries: list[Entry]) -> list[bytes]:
     elements = [b"%d" % len(entries), b"0", b"%d" % len(names), *names, b"0"]
     same, width = b"%d" % _SAME_FIELDS, b"%d" % (len(names) + 3)
     for (_, fields), time_ms, sequence in zip(entries, *relative_ids(first, entries), strict=True):
@@ -170,7 +172,7 @@ def _listpack_of(first: int, names: list[bytes], entries: list[Entry]) -> bytes:
         else:
             elements += [b"0", b"%d" % time_ms, b"%d" % sequence, b"%d" % (len(fields) // 2), *fields]
             elements.append(b"%d" % (len(fields) + 4))
-    return listpack.pack(elements)
+    return elements
 
 
 def _write_group(writer: FieldWriter, group: ConsumerGroup, pending_of: _PendingOf, *, is_new: bool) -> None:
@@ -454,7 +456,7 @@ def _alike_entries(first: int, names: list[bytes], rows: list[bytes]) -> list[En
         ids = absolute_ids(first, *([*map(arguments.integer, rows[at::step])] for at in (1, 2)))
     except Refused:
         return []
-    if not all(map(lt, [first - 1, *ids], ids)):
+    if not all(map(lt, [first - 1, *ids], ids, strict=False)):
         return []
     columns = [column for at, name in enumerate(names, 3) for column in (repeat(name), rows[at::step])]
     return list(zip(ids, map(list, zip(*columns, strict=False)), strict=True))

@@ -1,9 +1,7 @@
 """Commands that read the entries of streams: XRANGE, XREAD and others. XREADGROUP shares the options of XREAD."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftkv.commands.numbers import INT64_MAX
 from raftkv.commands.refusals import SYNTAX, Refused
@@ -42,8 +40,6 @@ _UNBALANCED: Final = {
         ("older xread", "XREAD", " or '$'"),
     )
 }
-
-_E = TypeVar("_E", bound=tuple[int, list[bytes] | None])
 
 
 def range_reply(
@@ -93,7 +89,7 @@ def _range(db: Database, argv: list[bytes], start: bytes, end: bytes, *, backwar
 
 
 def _add_long_reply(db: Database, stream: Stream, entries: int) -> None:
-    """For a long reply, `range_reply` goes through all nodes of the stream."""
+    """Count the work of a long reply, for which `range_reply` goes through all nodes of the stream."""
     if entries > LISTED_MAX:
         costs.add_work(db, stream.length // costs.COUNTED_PER_UNIT)
 
@@ -140,7 +136,7 @@ class Room:
         """Note the size of the stream's header. It counts only if the reply has this stream."""
         self._name_bytes = _array_bytes([name])
 
-    def take(self, entries: Iterable[_E]) -> Iterator[_E]:
+    def take[E: tuple[int, list[bytes] | None]](self, entries: Iterable[E]) -> Iterator[E]:
         """Yield the first entries, as far as there is room."""
         for entry in entries:
             self._size_bytes, self._name_bytes = self._size_bytes - self._name_bytes, 0
@@ -154,7 +150,8 @@ class Room:
             yield entry
 
     def end(self, count: int) -> None:
-        """`count`: how many entries of this stream the reply has."""
+        """Count the name and the header of a stream towards the reply's size. `count`: how many entries of this stream
+        the reply has."""
         self._size_bytes -= self._name_bytes + _header_bytes(count)
 
 

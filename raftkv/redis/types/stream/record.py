@@ -1,7 +1,5 @@
 """The record of the stream type."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.documentation import CommandDocs

@@ -8,8 +8,6 @@ matters where the nodes end. A read unpacks only the entries that it returns, an
 memory whether it is used or idle.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator

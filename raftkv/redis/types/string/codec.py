@@ -1,7 +1,5 @@
 """The chunks of a long string. A piece of zeros is written as an empty one, so that a sparse bitmap stays small."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ A condition is an option and a text. IFEQ and IFNE compare the string with the t
 digest, so that a client need not send a long value again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from xxhash import xxh3_64
@@ -36,13 +34,17 @@ def holds(db: Database, name: bytes, condition: bytes, text: bytes) -> bool:
     if value is None:
         is_equal = False
     elif condition in (b"IFEQ", b"IFNE"):
-        is_equal = len(value) == len(text) and value[:] == text
+        is_equal = equals(value, text)
     elif len(text) != _DIGEST_LENGTH:
         raise Refused(_NOT_A_DIGEST)
     else:
         db.keyspace.budget.spend(len(value) // costs.STRING_BYTES_PER_UNIT)
         is_equal = _digest_of(value) == text.lower()
     return is_equal == condition.endswith(b"EQ")
+
+
+def equals(value: String, text: bytes) -> bool:
+    return len(value) == len(text) and value[:] == text
 
 
 def _digest_of(value: String) -> bytes:

@@ -4,8 +4,6 @@ A HyperLogLog is stored as a string. It has 16,384 registers, in one of two form
 registers are 0, and the *dense* form has all of them (raftkv/redis/math/hll.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import reduce
 from typing import Final

@@ -4,8 +4,6 @@ The reply has the new number, and what was really added. If the sum is outside t
 SATURATE, the counter stops at the limit instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final

@@ -11,8 +11,6 @@ Two strings may have several longest common subsequences. Which one is found dep
 back. They are the same as in Redis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import Final, NamedTuple

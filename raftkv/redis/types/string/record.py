@@ -1,7 +1,5 @@
 """The record of the string type, which includes bitmaps and HyperLogLogs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.documentation import CommandDocs

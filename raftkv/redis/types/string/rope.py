@@ -19,8 +19,6 @@ whole string as bytes. Take only the slices that you need: a sparse rope is smal
 to 512 MB.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """Access to keys that hold a string: plain bytes or a `Rope`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftkv.commands.refusals import WRONG_TYPE, Refused

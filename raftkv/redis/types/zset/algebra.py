@@ -3,8 +3,6 @@
 The input may also have plain sets. Their members have the score 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from math import isnan
@@ -133,7 +131,7 @@ def _intersection(request: _Request) -> dict[bytes, float]:
         return {}
     scores = smallest.weighted(names)
     for each in others:
-        scores = _without_nan(map(request.aggregate, scores, each.weighted(names)))
+        scores = _without_nan(map(request.aggregate, scores, each.weighted(names), strict=False))
     return dict(zip(names, scores, strict=True))
 
 
@@ -162,6 +160,8 @@ def _list(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
 
 
 def _store(combine: Combine, db: Database, argv: list[bytes]) -> Reply:
+    if db.overdue:
+        db.remove_expired_members(argv)
     return store_sorted_set(db, argv[1], combine(_read_request(db, argv, 2, _OPTIONS[combine])))
 
 

@@ -6,8 +6,6 @@ latitude (raftkv/redis/math/geohash.py). So GEOADD is a ZADD.
 The commands that search for places are in geo_search.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -63,12 +61,12 @@ def geoadd(db: Database, argv: list[bytes]) -> Reply:
 
 
 def _geohashes(longitude_texts: list[bytes], latitude_texts: list[bytes]) -> Sequence[int]:
-    """Raises Refused for the first invalid place."""
+    """Return the geohash of each place. Raises Refused for the first invalid place."""
     if len(longitude_texts) >= _ENCODED_TOGETHER_MIN:
         longitudes, latitudes = plain_doubles(longitude_texts), plain_doubles(latitude_texts)
         if longitudes and latitudes and _is_on_map(max(map(abs, longitudes)), max(map(abs, latitudes))):
             return geohash.encode_all(longitudes, latitudes)
-    return [geohash.encode(*place) for place in map(place_of, longitude_texts, latitude_texts)]
+    return [geohash.encode(*place) for place in map(place_of, longitude_texts, latitude_texts, strict=False)]
 
 
 @command("geopos", -2, "readonly", keys="RO access")

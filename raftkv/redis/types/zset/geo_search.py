@@ -10,8 +10,6 @@ the shape. The places of a cell stand next to each other in the sorted set. Then
 cells whether it is in the shape.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -6,22 +6,22 @@ because the members are kept in the order of their scores.
 The old commands, such as ZRANGEBYSCORE and ZREVRANGE, are ZRANGE with fixed options, as in Redis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 from raftkv.commands.refusals import SYNTAX, Refused
-from raftkv.commands.replies import Error, LazyItems, Pairs, Reply, as_replies
+from raftkv.commands.replies import NULL_ARRAY, Error, LazyItems, Pairs, Reply, as_replies
 from raftkv.commands.specs import Specs
 from raftkv.redis.engine.database import Database
 from raftkv.redis.engine.limits import REFERRED_PER_UNIT
 from raftkv.redis.engine.packed import packed
 from raftkv.redis.engine.values import LISTED_MAX
+from raftkv.redis.engine.versions import VALKEY_9_2_OPTIONS_SINCE
 from raftkv.redis.handlers import costs
 from raftkv.redis.handlers.arguments import index_range, integer
+from raftkv.redis.lookups import missing_key
 from raftkv.redis.math.double import parse_limit
 from raftkv.redis.types.order import Pair
 from raftkv.redis.types.zset.value import NameRange, ScoreRange, SortedSet
@@ -91,6 +91,7 @@ class _RangeOptions(NamedTuple):
 
     by: how the range is given: RANK, SCORE or LEX.
     offset, count_max: the values of LIMIT; a negative count means all.
+    needs_key: XX. The reply for a missing key is null.
     """
 
     by: bytes
@@ -98,12 +99,15 @@ class _RangeOptions(NamedTuple):
     with_scores: bool
     offset: int
     count_max: int
+    needs_key: bool
 
 
-def _read_options(args: list[bytes], by: bytes | None, reverse: bool | None, *, stores: bool) -> _RangeOptions:
+def _read_options(
+    db: Database, args: list[bytes], by: bytes | None, reverse: bool | None, *, stores: bool
+) -> _RangeOptions:
     """Read the options of ZRANGE or of one of the old commands. `by` and `reverse`: what the old command has fixed;
     None if an option may set it. Raises Refused."""
-    with_scores, offset, count = False, 0, -1
+    with_scores, offset, count, needs_key = False, 0, -1, False
     at = 0
     while at < len(args):
         arg = args[at].upper()
@@ -116,6 +120,8 @@ def _read_options(args: list[bytes], by: bytes | None, reverse: bool | None, *, 
             reverse = True
         elif arg in (b"BYLEX", b"BYSCORE") and by is None:
             by = arg.removeprefix(b"BY")
+        elif arg == b"XX" and not stores and not db.keyspace.is_before(VALKEY_9_2_OPTIONS_SINCE):
+            needs_key = True
         else:
             raise Refused(SYNTAX)
         at += 1
@@ -124,7 +130,7 @@ def _read_options(args: list[bytes], by: bytes | None, reverse: bool | None, *, 
         raise Refused(_LIMIT_NEEDS_BY)
     if with_scores and by == b"LEX":
         raise Refused(_NO_SCORES_BY_NAME)
-    return _RangeOptions(by, bool(reverse), with_scores, offset, count)
+    return _RangeOptions(by, bool(reverse), with_scores, offset, count, needs_key)
 
 
 def _finder(db: Database, options: _RangeOptions, low: bytes, high: bytes) -> Places:
@@ -151,9 +157,19 @@ def _limit(first: int, end: int, options: _RangeOptions) -> tuple[int, int]:
     return first + options.offset, first + options.offset + count
 
 
-@command("zrange", -4, "readonly", keys="RO access")
+_listing: Final = partial(
+    command,
+    arity=-4,
+    flags="readonly",
+    keys="RO access",
+    new_options=(VALKEY_9_2_OPTIONS_SINCE, lambda argv: b"XX" in map(bytes.upper, argv[4:])),
+)
+
+
+@_listing("zrange")
 def zrange(db: Database, argv: list[bytes], reverse: bool = False) -> Reply:
-    """Hot: leaderboards. So the forms with no other option than WITHSCORES do without `_list`."""
+    """List a range of members. Leaderboards ask by rank all the time, so the forms with no other option than
+    WITHSCORES do without `_list`."""
     with_scores = len(argv) > 4
     if with_scores and (len(argv) > 5 or argv[4].upper() != b"WITHSCORES"):
         return _list(db, argv, b"RANK", reverse) if reverse else _list(db, argv)
@@ -172,17 +188,17 @@ def zrange(db: Database, argv: list[bytes], reverse: bool = False) -> Reply:
     return range_reply(found, first, end, reverse=reverse, with_scores=with_scores)
 
 
-@command("zrevrange", -4, "readonly", keys="RO access")
+@_listing("zrevrange")
 def zrevrange(db: Database, argv: list[bytes]) -> Reply:
     return zrange(db, argv, reverse=True)
 
 
 def _list(db: Database, argv: list[bytes], by: bytes | None = None, reverse: bool | None = None) -> Reply:
-    options = _read_options(argv[4:], by, reverse, stores=False)
+    options = _read_options(db, argv[4:], by, reverse, stores=False)
     find = _finder(db, options, argv[2], argv[3])
     found = db.peek_as(argv[1], SortedSet)
     if found is None:
-        return []
+        return missing_key(db, argv, NULL_ARRAY) if options.needs_key else []
     first, end = find(found)
     if end - first > LISTED_MAX:
         db.keyspace.spend_on_reply(len(found) // REFERRED_PER_UNIT)
@@ -219,10 +235,10 @@ def _names(pairs: Iterable[Pair]) -> Iterator[Any]:
     return map(itemgetter(1), pairs)
 
 
-command("zrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=False))
-command("zrevrangebyscore", -4, "readonly", keys="RO access")(partial(_list, by=b"SCORE", reverse=True))
-command("zrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"LEX", reverse=False))
-command("zrevrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"LEX", reverse=True))
+_listing("zrangebyscore")(partial(_list, by=b"SCORE", reverse=False))
+_listing("zrevrangebyscore")(partial(_list, by=b"SCORE", reverse=True))
+_listing("zrangebylex")(partial(_list, by=b"LEX", reverse=False))
+_listing("zrevrangebylex")(partial(_list, by=b"LEX", reverse=True))
 
 
 @command(
@@ -235,7 +251,7 @@ command("zrevrangebylex", -4, "readonly", keys="RO access")(partial(_list, by=b"
     replaces=True,
 )
 def zrangestore(db: Database, argv: list[bytes]) -> Reply:
-    options = _read_options(argv[5:], None, None, stores=True)
+    options = _read_options(db, argv[5:], None, None, stores=True)
     find = _finder(db, options, argv[3], argv[4])
     found = db.fetch_to_remove(argv[2], SortedSet)
     first, end = (0, 0) if found is None else find(found)

@@ -1,7 +1,5 @@
 """Sorted sets in RDB."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from math import inf, isnan
 from typing import Final

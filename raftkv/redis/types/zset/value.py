@@ -4,8 +4,6 @@ The dict of `DictCollection` has the score of each member. A second structure ha
 members) it is a sorted Python list of pairs, which is the fastest for so few. In a large set it is an `Order`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator, MutableMapping
 from itertools import chain

@@ -24,8 +24,6 @@ The leader also forgets a new client whose key has the wrong type, which a membe
 another group. The member confirms the error with a linearizable read, because that leader may be deposed.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection
 from functools import partial
@@ -79,12 +77,12 @@ class _Client(msgspec.Struct, eq=False, gc=False):
 
 class WaitingClients(Part):
     def __init__(
-        self, group: ReplicaContext, leader: KnownLeader, sync_receiver: LeaderSyncReceiver, submit: Submit
+        self, replica_context: ReplicaContext, leader: KnownLeader, sync_receiver: LeaderSyncReceiver, submit: Submit
     ) -> None:
-        super().__init__(group)
+        super().__init__(replica_context)
         self._submit = submit
         sync_receiver.settling.append(self._on_settled)
-        self._node = group.node
+        self._node = replica_context.node
         self._leader = leader
         self._sync_receiver = sync_receiver
         self._clients: dict[int, _Client] = {}
@@ -98,7 +96,7 @@ class WaitingClients(Part):
         self._stopped: deque[int] = deque()
         """News for the leader: clients that have begun to wait, and tickets of clients that have stopped."""
 
-        self._leader_seen_ms = group.node.now_ms
+        self._leader_seen_ms = replica_context.node.now_ms
         self.listeners: dict[int, Callable[[WaitEvent], None]] = {}
         """Ticket -> who gets its event instead of the front end. Such a client ends when its keys move."""
 
@@ -117,13 +115,17 @@ class WaitingClients(Part):
 
         Exactly one event tells what has become of the client: `ClientServed`, `WaitEnded` or `WaitLost`.
         """
-        group = self.group
+        replica_context = self.replica_context
         self.wake()
         # A member that has just started does not know yet which version is in force. It looks again before it tells the
         # leader.
-        refusal = DIVERGED if group.is_outvoted else group.admission.refusal_of(command, by_version=self._may_report)
+        refusal = (
+            DIVERGED
+            if replica_context.is_outvoted
+            else replica_context.admission.refusal_of(command, by_version=self._may_report)
+        )
         if refusal is None:
-            waiter = group.state.system_machine.waiter(ticket, database, command)
+            waiter = replica_context.state.system_machine.waiter(ticket, database, command)
             size_bytes = waiting_bytes(waiter.command)
             refusal = self._fault(waiter.command) or refusal_to_wait(size_bytes, self._size_bytes, MEMBER_BYTES_MAX)
         if refusal is None:
@@ -133,17 +135,17 @@ class WaitingClients(Part):
             self._tell(WaitEnded(ticket, refusal))
 
     def _tell(self, event: WaitEvent) -> None:
-        self.listeners.pop(event.ticket, self.group.events.append)(event)
+        self.listeners.pop(event.ticket, self.replica_context.events.append)(event)
 
     def _fault(self, command: list[bytes]) -> Error | None:
         """The leader asks the machine the same questions, and must not fail at a client's command."""
         try:
-            waiting_of(self.group.state.machine).awaited_keys(command)
-            waiting_of(self.group.state.machine).awaited_kind(command)
-        except (Fatal, MemoryError):
+            waiting_of(self.replica_context.state.machine).awaited_keys(command)
+            waiting_of(self.replica_context.state.machine).awaited_kind(command)
+        except Fatal, MemoryError:
             raise
         except Exception as error:
-            self.group.report("awaited_keys", error)
+            self.replica_context.report("awaited_keys", error)
             return internal_error(command, error)
         return None
 
@@ -163,7 +165,7 @@ class WaitingClients(Part):
             self._stopped.append(ticket)
 
     def on_applied(self, applied: Applied) -> None:
-        if self.group.is_outvoted:
+        if self.replica_context.is_outvoted:
             self.on_restored()  # this member cannot tell whom the majority has served
         else:
             self.on_served(applied.context.served)
@@ -227,7 +229,7 @@ class WaitingClients(Part):
 
     def _wait_again(self, client: _Client) -> None:
         self._forget(client.waiter.ticket)
-        others = self.group.other_groups
+        others = self.replica_context.other_groups
         wait_again = self.begin if others is None else others.wait_again
         wait_again(client.waiter.ticket, client.waiter.database, client.command)
 
@@ -247,7 +249,9 @@ class WaitingClients(Part):
     def _may_report(self) -> bool:
         """Whether the leader has synced with this member, and the version in force is known. In a new cluster, the
         entry with the version comes after the leader sync."""
-        return self._sync_receiver.is_settled and self._sync_receiver.is_current and not self.group.state.is_new
+        return (
+            self._sync_receiver.is_settled and self._sync_receiver.is_current and not self.replica_context.state.is_new
+        )
 
     def _report(self) -> None:
         """Send the news of one turn."""
@@ -263,18 +267,18 @@ class WaitingClients(Part):
         while self._begun and room_bytes > 0:
             _, client = self._begun.popitem(last=False)
             room_bytes -= client.size_bytes
-            refusal = self.group.admission.versions.refusal(Kind.WRITE, client.waiter.command)
+            refusal = self.replica_context.admission.versions.refusal(Kind.WRITE, client.waiter.command)
             if refusal is not None:
                 self._end([client.waiter.ticket], refusal)
                 continue
             client.is_reported = True
             size_bytes += client.size_bytes
             if part and size_bytes > REPORT_BYTES_MAX:
-                self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, []))
+                self.replica_context.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, []))
                 part, size_bytes = [], client.size_bytes
             part.append(NewWaiter(now_ms - client.since_ms, *msgspec.structs.astuple(client.waiter)[:-1]))
         if part or stopped:
-            self.group.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, stopped))
+            self.replica_context.send(leader_id, WaitReport(leader_sync.term, leader_sync.number, part, stopped))
 
     # ---- clients whose fate is not known
 
@@ -284,7 +288,7 @@ class WaitingClients(Part):
 
     def _lose(self, tickets: list[int], error: Failure) -> None:
         for ticket in filter(self._forget, tickets):
-            self._tell(WaitLost(ticket, self.group.named(error)))
+            self._tell(WaitLost(ticket, self.replica_context.named(error)))
 
     def on_tick(self, tick: Tick) -> None:
         """Give up clients that have stopped too long ago. Give up all clients if no leader is known for too long."""
@@ -298,8 +302,9 @@ class WaitingClients(Part):
             [each for each, since_ms in self._leaving.items() if since_ms < tick.timed_out_ms], TIMED_OUT_UNKNOWN
         )
         if self._node.is_removed and self._leader is self._node:
-            if self.group.state.applied >= self._node.membership_index:  # no later entry names this member's clients
+            # No later entry names this member's clients.
+            if self.replica_context.state.applied >= self._node.membership_index:
                 self._end(list(self._clients), REMOVED)
         elif self._leader_seen_ms < tick.leaderless_ms or self._node.is_removed:
             self._lose([ticket for ticket, each in self._clients.items() if each.is_reported], OUTCOME_UNKNOWN)
-            self._end(list(self._clients), REMOVED if self._node.is_removed else self.group.named(NO_LEADER))
+            self._end(list(self._clients), REMOVED if self._node.is_removed else self.replica_context.named(NO_LEADER))

@@ -3,7 +3,7 @@
 An entry names the clients that may be served by it (`Batch.waiters`). They are found in three ways:
 
 before    A command writes a key that clients wait for. The entry of this command names as many of them as it may add
-          elements. This is the usual way, and takes one commit.
+          elements. This is the common case, and takes one commit.
 after     Perhaps a queue can go on now: a client has just begun to wait, or an entry that concerns this queue was
           applied. The leader then asks the machine whether the first client can be served (`Waiting.can_serve`).
           If so, the next entry names some clients of this queue. This way finds everything that cannot be seen in the
@@ -18,8 +18,6 @@ blocking command (`could_be_overtaken`).
 **Silent members.** An element that is served to a client of a dead member is lost to everybody. So an entry names only
 clients of members that the leader has heard from lately, and that keep up with the log (`parts/lagging.py`).
 """
-
-from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import OrderedDict, deque
@@ -130,15 +128,17 @@ class _FollowUp(msgspec.Struct):
 
 
 class WaitingQueue(Part):
-    def __init__(self, group: ReplicaContext, sync_sender: LeaderSyncSender, serve: Callable[[], None]) -> None:
+    def __init__(
+        self, replica_context: ReplicaContext, sync_sender: LeaderSyncSender, serve: Callable[[], None]
+    ) -> None:
         """`serve`: proposes an entry for the clients that `choose` finds."""
-        super().__init__(group)
+        super().__init__(replica_context)
         sync_sender.forgetting.append(self._forget_member)
         self._serve = serve
         self._sync_sender = sync_sender
-        self._node = group.node
-        self._state = group.state
-        self._machine = group.state.machine
+        self._node = replica_context.node
+        self._state = replica_context.state
+        self._machine = replica_context.state.machine
         waiting = waiting_of(self._machine)
         self._is_keyless = isinstance(waiting, KeylessWaiting)
         self._keyless = waiting if isinstance(waiting, KeylessWaiting) else KeylessWaiting()
@@ -165,7 +165,7 @@ class WaitingQueue(Part):
         self._taken_from: dict[_Queue, None] = {}
         """The queues whose keys may have elements in this entry."""
 
-        self._finder = KeyFinder(group.state.system_machine)
+        self._finder = KeyFinder(replica_context.state.system_machine)
         self._reported = 0
         self.clients: dict[int, _Client] = {}
         """Ticket -> waiting client."""
@@ -226,7 +226,7 @@ class WaitingQueue(Part):
             return
         self.wake()
         reporter = self._reporters.setdefault(member, _Reporter((report.term, report.number)))
-        check, foreign = self.group.owner_check, member if member in self.group.links.foreign else 0
+        check, foreign = self.replica_context.owner_check, member if member in self.replica_context.links.foreign else 0
         forgotten = report.stopped.copy()
         failing_reads: dict[int, list[bytes]] = {}
         for new in report.begun:
@@ -249,13 +249,14 @@ class WaitingQueue(Part):
             self._give_up(member, forgotten, failing_reads)
 
     def _failing_read(self, waiter: Waiter) -> list[bytes] | None:
-        """See `Waiting.failing_read`. If that raises, the client waits."""
+        """Return the waiter's `Waiting.failing_read`. If that raises, the exception is reported, and the client
+        waits."""
         try:
             return self._state.system_machine.failing_read(waiter)
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
-            self.group.report("failing_read", error)
+            self.replica_context.report("failing_read", error)
             return None
 
     def _give_up(self, member: int, tickets: list[int], failing_reads: dict[int, list[bytes]]) -> None:
@@ -265,7 +266,7 @@ class WaitingQueue(Part):
                 self._forget(client)
         reporter = self._reporters[member]
         message = WaitsForgotten(*reporter.leader_sync, reporter.named_index, tickets, failing_reads)
-        self._sync_sender.when_known(member, partial(self.group.send, member, message))
+        self._sync_sender.when_known(member, partial(self.replica_context.send, member, message))
 
     def send_back(self, check: OwnerCheck) -> None:
         """Give up the clients that this group may no longer serve, because keys have left it."""
@@ -281,7 +282,7 @@ class WaitingQueue(Part):
         try:
             keys = waiting_of(self._machine).awaited_keys(waiter.command)
             kind = waiting_of(self._machine).awaited_kind(waiter.command)
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
             raise ProtocolError(f"a command that cannot wait: {waiter.command[:1]}") from error
@@ -295,7 +296,7 @@ class WaitingQueue(Part):
         last_index = self._node.log.last_index
         if last_index > self._state.applied:
             # Entries on their way do not name this client, even if they add what it waits for.
-            unchecked = client if self.group.lacks_announced else None
+            unchecked = client if self.replica_context.lacks_announced else None
             self._follow_ups.append(_FollowUp(last_index, [], client.queues, unchecked=unchecked))
         else:
             self._to_look_at.update(dict.fromkeys(client.queues))
@@ -341,8 +342,8 @@ class WaitingQueue(Part):
 
     def work(self) -> bool:
         """Ask for the next turn if queues are left to look at, and no entry is in flight."""
-        if self._may_serve and self.group.may_propose and self._state.applied == self._node.log.last_index:
-            writes = self.group.pending.writes
+        if self._may_serve and self.replica_context.may_propose and self._state.applied == self._node.log.last_index:
+            writes = self.replica_context.pending.writes
             if not writes.is_ready:
                 self.wake()
         return False
@@ -381,9 +382,17 @@ class WaitingQueue(Part):
                 self._reporters[client.member].named_index = index
             self._follow_ups.append(_FollowUp(index, list(chosen), concerned, is_all=is_all))
         if self._follow_ups or self._is_keyless:
-            self.group.awake[self] = None  # to hear when the entry is applied. This needs no further turn
+            self.replica_context.awake[self] = None  # to hear when the entry is applied. This needs no further turn
         self._commands, self._taken_from = [], {}
         return [client.waiter for client in sorted(chosen, key=_order_of)]
+
+    def on_entry_moved(self, chosen_for: int, index: int) -> None:
+        """The entry of the last `choose` has a later index, because the parts of its outcome precede it."""
+        if self._follow_ups and self._follow_ups[-1].index == chosen_for:
+            self._follow_ups[-1].index = index
+        for reporter in self._reporters.values():
+            if reporter.named_index == chosen_for:
+                reporter.named_index = index
 
     def _follow(self, to_follow: list[_Client], chosen: dict[_Client, None]) -> None:
         """Choose clients that can be served by what these ones do: BLMOVE takes an element from one key, and adds it
@@ -427,7 +436,8 @@ class WaitingQueue(Part):
         """Whether the entry has room for another client. A client that is alone in an entry always has room."""
         if not chosen:
             self._room_bytes = min(
-                ENTRY_BYTES_MAX, self.group.settings.message_bytes_max - sum(map(command_bytes, self._commands))
+                ENTRY_BYTES_MAX,
+                self.replica_context.settings.message_bytes_max - sum(map(command_bytes, self._commands)),
             )
             self._room_keys = max(ENTRY_KEYS_MAX, len(client.queues))
         self._room_bytes -= command_bytes(client.waiter.command)
@@ -438,9 +448,9 @@ class WaitingQueue(Part):
     def _is_heard(self, member: int) -> bool:
         """Whether a member has been heard from lately, and will get the entry."""
         node = self._node
-        if member in self.group.links.heard_ms:  # of another group. Its liveness heartbeats are noticed late
-            return node.now_ms - self.group.links.heard_ms[member] < node.settings.election_timeout_ms_max
-        if not self.group.keeps_up(member):
+        if member in self.replica_context.links.heard_ms:  # of another group. Its liveness heartbeats are noticed late
+            return node.now_ms - self.replica_context.links.heard_ms[member] < node.settings.election_timeout_ms_max
+        if not self.replica_context.keeps_up(member):
             return False
         return member == node.id or node.now_ms - node.progress[member].heard_ms < node.settings.election_timeout_ms_min
 
@@ -485,10 +495,10 @@ class WaitingQueue(Part):
     def _can_serve(self, waiter: Waiter) -> bool:
         try:
             return self._state.system_machine.can_serve(waiter)
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
-            self.group.report("can_serve", error)
+            self.replica_context.report("can_serve", error)
             return False
 
     def _is_due(self, client: _Client) -> bool:
@@ -508,10 +518,10 @@ class WaitingQueue(Part):
     def _due_ms_of(self, client: _Client) -> int | None:
         try:
             return waiting_of(self._machine).due_ms(client.waiter)
-        except (Fatal, MemoryError):
+        except Fatal, MemoryError:
             raise
         except Exception as error:
-            self.group.report("due_ms", error)
+            self.replica_context.report("due_ms", error)
             return None
 
     def _note_due(self, queue: _Queue, due_ms: int | None) -> None:
@@ -586,7 +596,8 @@ class WaitingQueue(Part):
             self._check_sessions()
 
     def _check_sessions(self) -> None:
-        """After each entry, this would cost a look per client."""
+        """Find the queues whose first client a session answers, at most every SESSION_CHECK_MS. After each entry, this
+        would cost a look per client."""
         index, at_ms = self._sessions_checked
         if self._state.applied > index and self._node.now_ms >= at_ms + SESSION_CHECK_MS:
             self._sessions_checked = self._state.applied, self._node.now_ms

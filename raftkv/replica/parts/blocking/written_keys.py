@@ -1,8 +1,6 @@
 """Finds out which awaited keys the commands of an entry may write. The leader needs this for each entry while clients
 wait, so it takes about 0.1 microseconds for most commands."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import Final
 

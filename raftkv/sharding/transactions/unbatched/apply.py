@@ -1,7 +1,5 @@
 """Executes the entries of an unbatched transaction. The caller locks and unlocks its keys."""
 
-from __future__ import annotations
-
 from raftkv.commands.failures import LOCKED
 from raftkv.commands.replies import NULL_ARRAY, OK, Reply
 from raftkv.machine.interface import Context
@@ -13,11 +11,12 @@ from raftkv.sharding.transactions.unbatched.entries import Branch, Decide, Prepa
 
 
 def _refusal(machine: RedisMachine, branch: Branch) -> Reply:
-    """None: the branch can be executed now, and later if its keys are locked."""
+    """Return the reply that refuses a branch. None: the branch can be executed now, and later if its keys are
+    locked."""
     keyspace = machine.keyspace
-    if branch.used.database not in keyspace.spread or keyspace.is_locked(branch.used):
+    if branch.used.database not in keyspace.sharded or keyspace.is_locked(branch.used):
         return LOCKED
-    if not transactions.are_unchanged(keyspace, branch.watched):
+    if transactions.failure_of(keyspace, branch.watched) is not None:
         transactions.unwatch(keyspace, branch.watched)
         return NULL_ARRAY
     units_max = ENTRY_COST_MAX if branch.is_pipeline else TRANSACTION_COST_MAX

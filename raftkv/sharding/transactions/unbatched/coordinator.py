@@ -9,8 +9,6 @@ waits holds locks only in lower groups, and there is no deadlock.
 If a slot moves meanwhile, everything is aborted, and the request is routed anew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -59,7 +57,7 @@ def coordinate(routing: Routes, request: SplitRequest) -> None:
 
 class Coordinator:
     def __init__(self, routing: Routes, split: SplitRequest) -> None:
-        self._routing, self._group, self._split = routing, routing.group, split
+        self._routing, self._replica_context, self._split = routing, routing.replica_context, split
         self._request, self._placement, self._database = split.request, split.placement, split.database
         self._of_group = dict(sorted(split.of_group.items()))
 
@@ -102,8 +100,8 @@ class Coordinator:
 
     def _commit(self, *, may_wait: bool) -> _Rounds:
         *others, decider = self._of_group
-        member, fence = self._group.node.id, self._routing.fences.get(decider, 0)
-        id_, asked = self._group.random.getrandbits(62), list[int]()
+        member, fence = self._replica_context.node.id, self._routing.fences.get(decider, 0)
+        id_, asked = self._replica_context.random.getrandbits(62), list[int]()
         prepares = {n: groups_command(Prepare(id_, self._branch(n), member, decider, fence, may_wait)) for n in others}
         decision = groups_command(Decide(id_, self._branch(decider), others, fence))
         self._check_size([decision, *prepares.values()])
@@ -128,11 +126,11 @@ class Coordinator:
         return replies
 
     def _check_size(self, commands: Iterable[list[bytes]]) -> None:
-        if max(map(command_bytes, commands)) > self._group.settings.message_bytes_max:
+        if max(map(command_bytes, commands)) > self._replica_context.settings.message_bytes_max:
             raise Refused(TOO_LARGE)
 
     def _check_decision(self, decider: int, reply: Reply) -> None:
-        """Raises unless the transaction is committed. In doubt, the leaders finish it."""
+        """Check the decider's reply, and raise unless the transaction is committed. In doubt, the leaders finish it."""
         if (error := error_in(reply)) == REPLY_TOO_LARGE:
             return  # only a branch that was executed has such a reply
         if error is not None and may_have_run(error):
@@ -176,7 +174,8 @@ class Coordinator:
 
 
 def _are_answers(replies: Iterable[Reply]) -> bool:
-    """Raises Refused if a group has not answered, lacks the keys, or cannot send so much."""
+    """Whether no reply is an error or null. Raises Refused if a group has not answered, lacks the keys, or cannot send
+    so much."""
     are_answers = True
     for reply in replies:
         if (error := error_in(reply)) is not None and unavailability_in(error):

@@ -5,8 +5,6 @@ decider      Decide            checks its own branch, executes it, and notes the
 the others   Commit or Abort   executes the stored branch or drops it, and unlocks. `Commit` replies what EXEC does
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar
 

@@ -156,7 +156,7 @@ def disturb_direct_keys(how):
             assert snapshots.taker.has_more
             has_more, take = SnapshotTaker.has_more.fget, snapshots.taker.in_flight
             SnapshotTaker.has_more = property(
-                lambda taker: has_more(taker) and (taker.in_flight is not take or snapshots.group.is_stopping)
+                lambda taker: has_more(taker) and (taker.in_flight is not take or snapshots.replica_context.is_stopping)
             )
         return execute(self, keyspace)
 

@@ -118,7 +118,7 @@ def test_an_import_does_not_wait_for_a_full_disk(volume):
 def test_a_failed_export_is_logged(volume, only):
     server = volume.server(kind="full", at=1, only=only).ready()
     server("SET", "owner", "the member")
-    assert "No space left" in server.stop().events("redis_file_failed")[0]["reason"]
+    assert "No space left" in server.stop(code=3).events("redis_file_failed")[0]["reason"]
     assert volume.names() == ["member"]
     volume.server().ready().stop()
     assert b"the member" in (volume / "dump.rdb").read_bytes()

@@ -59,7 +59,7 @@ def test_a_given_tmpdir_is_used_and_named_and_costs_no_dump(volume, small_tmp):
     push(server, 1)
     save_automatically(server)
     push(server, 23)
-    [failure] = server.stop().events("redis_file_failed")
+    [failure] = server.stop(code=3).events("redis_file_failed")
     assert str(small_tmp) in failure["reason"]
     assert list(volume.redis_files("set-aside")) == [KEPT]
     assert str(small_tmp) in volume.server(env={"TMPDIR": str(small_tmp)}, has_small_disks=True).ready().failed_save()
@@ -82,7 +82,7 @@ def test_a_stop_deletes_the_dump_only_if_the_export_then_fits(volume, saved_mib,
     save_automatically(server)
     push(server, added_mib)
     set_size(volume.path, disk_mib * MIB)
-    server.stop()
+    server.stop(code=3 if left == KEPT else 0)
     assert list(volume.redis_files("set-aside")) == [left]
     assert volume.has_guard == (left == KEPT)
     assert bool(server.events("redis_file_failed")) == (left == KEPT)
@@ -94,7 +94,7 @@ def test_a_dump_with_a_second_link_frees_nothing(volume, tmp_path):
     save_automatically(server)
     (tmp_path / "backup.rdb").hardlink_to(volume / "dump.rdb")
     set_size(volume.path, 3 * MIB)
-    assert server.stop().events("redis_file_failed")
+    assert server.stop(code=3).events("redis_file_failed")
     assert list(volume.redis_files("set-aside")) == [KEPT]
 
 
@@ -105,7 +105,7 @@ def test_a_stop_without_room_for_its_snapshot_keeps_the_dump(volume, lacks):
     save_automatically(server)
     push(server, 1)
     lacks.write_text("disk")
-    assert "no snapshot" in server.stop().events("redis_file_failed")[0]["reason"]
+    assert "no snapshot" in server.stop(code=3).events("redis_file_failed")[0]["reason"]
     assert list(volume.redis_files("set-aside")) == [KEPT]
 
 

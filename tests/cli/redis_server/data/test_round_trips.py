@@ -28,6 +28,13 @@ def test_all_types_go_there_and_back(volume, program, appendonly):
     has_field_ttls = redis("COMMAND", "INFO", "HEXPIRE") != [None]
     if has_field_ttls:
         redis("HEXPIRE", "key:1", 90_000, "FIELDS", 1, "field 0")
+    has_member_ttls = redis("COMMAND", "INFO", "SEXPIRE") != [None]
+    for size in (2, 50_000) if has_member_ttls else ():
+        redis("SADD", f"dated:{size}", *range(size))
+        redis("SEXPIRE", f"dated:{size}", 90_000, "MEMBERS", 1, 1)
+    protected = [b"dated:50000", b"key:1", b"key:7"] if redis("COMMAND", "INFO", "BLESS") != [None] else []
+    for key in protected:
+        redis("BLESS", "SET", key, "NO-EVICT")
     expected = data_of(redis)
     redis.stop()
     theirs = volume.redis_files()
@@ -46,6 +53,11 @@ def test_all_types_go_there_and_back(volume, program, appendonly):
     redis = volume.redis(*flags, program=program).ready()
     assert_equal(expected, data_of(redis))
     assert redis("FCALL", "f", 0) == 1
+    if protected:
+        assert sorted(redis("BLESS", "SCAN", 0, "NO-EVICT")[1]) == protected
+    for size in (2, 50_000) if has_member_ttls else ():
+        lasting, dated = redis("STTL", f"dated:{size}", "MEMBERS", 2, 0, 1)
+        assert (lasting, 89_000 < dated < 91_000) == (-1, True)
     if has_field_ttls:
         assert 89_000 < redis("HTTL", "key:1", "FIELDS", 1, "field 0")[0] < 91_000
 

@@ -58,7 +58,7 @@ def test_a_restore_after_a_stop_on_a_full_disk_gets_the_choice(volume, lacks):
     server("SAVE")
     server("FLUSHALL")
     lacks.touch()
-    assert server.stop().events("redis_file_failed")
+    assert server.stop(code=3).events("redis_file_failed")
     (volume / "dump.rdb.raftkv-last").rename(volume / "dump.rdb")
     refused = volume.server()
     assert "To keep the other data" in refused.refusal()

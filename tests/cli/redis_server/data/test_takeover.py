@@ -13,7 +13,7 @@ from raftkv.datadir import origin
 from raftkv.storage.files import Files
 from tests.cli.redis_server.data.volume import NAMES, dump_of
 from tests.integration.cluster import Client, ReplyError
-from tests.redis_machine.rdb.made import string
+from tests.redis_machine.rdb.made import resealed, string
 from tests.support.forked import run_raftkv
 from tests.support.ports import free_ports
 from tests.support.raftkv_server import ServerProcess
@@ -295,7 +295,9 @@ class TestMemory:
         assert volume.names() == ["dump.rdb"]
         self.check_has_room(volume.server(memory_bytes=int(re.search(r"container (\d+) MiB", refusal)[1]) << 20))
 
-    def test_a_cache_evicts_only_after_the_import(self, volume):
+    def test_a_full_cache_evicts_only_after_the_import(self, volume, dump):
+        content, used_memory = dump.read_bytes(), b"\xfa" + string(b"used-mem") + string(b"%d" % (20 << 20))
+        dump.write_bytes(resealed(content[:9] + used_memory + content[9:]))
         server = volume.server("--maxmemory", "20mb", "--maxmemory-policy", "allkeys-lru").ready()
         assert server.events("import_exceeds_maxmemory")
         assert server.events("import_finished")[0]["keys"] == self.KEYS

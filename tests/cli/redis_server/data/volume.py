@@ -86,8 +86,8 @@ class Run:
         self.process.terminate()
         return self.process.wait(TIMEOUT_S)
 
-    def stop(self):
-        assert self.terminate() == 0, self.output
+    def stop(self, code=0):
+        assert self.terminate() == code, self.output
         return self
 
     def kill(self):
