@@ -1,7 +1,6 @@
 """Streams keep nearly all entries packed, and the native functions for nodes equal those in Python."""
 
 import contextlib
-import tracemalloc
 from itertools import product
 
 import pytest
@@ -13,6 +12,7 @@ from raftkv.redis.engine.thresholds import Thresholds
 from raftkv.redis.types.stream.node import ID_MAX, packed_node
 from raftkv.redis.types.stream.value import Stream
 from tests.redis_machine.casework import MachineClient, words
+from tests.support.allocations import traced_memory
 from tests.test_compiled import check
 
 pytestmark = pytest.mark.slow
@@ -56,16 +56,13 @@ def test_a_damaged_node_is_never_read_beyond_its_end() -> None:
 @pytest.mark.parametrize("line", ["xlen s", "xrange s - +", "xinfo stream s", "xtrim s maxlen 99", "xdel s 50-1"])
 def test_a_stream_stays_compact_when_it_is_used(line: str) -> None:
     client = MachineClient()
-    tracemalloc.start()
-    try:
+    with traced_memory() as traced:
         for number in range(100):
             client.call(*words(f"xadd s {number}-1 field value:{number:08}"))
         client.call(*words(line))
-        with_stream = tracemalloc.get_traced_memory()[0]
+        with_stream = traced()[0]
         client.machine.keyspace.databases[0].values.clear()
-        assert 1400 < with_stream - tracemalloc.get_traced_memory()[0] < 5000
-    finally:
-        tracemalloc.stop()
+        assert 1400 < with_stream - traced()[0] < 5000
 
 
 def test_readers_share_a_long_entry() -> None:

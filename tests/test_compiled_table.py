@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-import tracemalloc
 from pathlib import Path
 from random import Random
 from zlib import crc32
@@ -20,6 +19,7 @@ from raftkv.redis.engine.tables import HashTable
 from raftkv.redis.machine import RedisMachine
 from tests.redis_machine.both_forms import STORING
 from tests.redis_machine.casework import START_MS, MachineClient, context
+from tests.support.allocations import traced_memory
 
 pytestmark = pytest.mark.slow
 
@@ -130,12 +130,9 @@ def test_a_read_after_in_sees_the_changes_between_them():
 
 
 def traced_bytes(work):
-    tracemalloc.start()
-    try:
+    with traced_memory() as traced:
         work()
-        return tracemalloc.get_traced_memory()[0]
-    finally:
-        tracemalloc.stop()
+        return traced()[0]
 
 
 @pytest.mark.long

@@ -4,7 +4,6 @@ import resource
 import subprocess
 import sys
 import time
-import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -12,6 +11,7 @@ import pytest
 from raftkv.errors import CommandError
 from raftkv.machine.interface import DEFERRED
 from raftkv.testing import Harness
+from tests.support.allocations import traced_memory
 from tests.support.limits import lower_transaction_limits
 
 MB = 1 << 20
@@ -78,12 +78,9 @@ def test_a_transaction_of_too_many_large_edits_is_refused_whole(make_cluster, mo
 def test_a_document_holds_no_spare_memory():
     harness, text = Harness(), string(100_000)
     harness.call("JSON.SET", "first", "$", text)
-    tracemalloc.start()
-    try:
+    with traced_memory() as traced:
         harness.call("JSON.SET", "k", "$", text)
-        assert tracemalloc.get_traced_memory()[0] < 1.3 * len(text)
-    finally:
-        tracemalloc.stop()
+        assert traced()[0] < 1.3 * len(text)
 
 
 def extreme_input():

@@ -4,7 +4,6 @@ import errno
 import io
 import os
 import tempfile
-import tracemalloc
 from random import Random
 
 import pytest
@@ -16,6 +15,7 @@ from raftkv.redis.types.stream import groups
 from raftkv.redis.types.stream.rdb import StreamRdb
 from raftkv.settings import MIB
 from tests.redis_machine.casework import MachineClient
+from tests.support.allocations import traced_memory
 from tests.support.machine_backups import DATE_AHEAD_MS, backup_of
 
 
@@ -140,11 +140,7 @@ def test_the_memory_of_an_export_is_bounded(lines, tmp_path, monkeypatch):
     for line in lines():
         call(client, line)
     backup = backup_of(client, tmp_path / "backup")
-    with open(os.devnull, "wb") as output:
-        tracemalloc.start()
-        try:
-            exporting.export(backup, output, lambda _: None)
-            _, peak_bytes = tracemalloc.get_traced_memory()
-        finally:
-            tracemalloc.stop()
+    with open(os.devnull, "wb") as output, traced_memory() as traced:
+        exporting.export(backup, output, lambda _: None)
+        _, peak_bytes = traced()
     assert peak_bytes < 8 * MIB

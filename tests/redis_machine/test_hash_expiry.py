@@ -1,7 +1,6 @@
 """Fields of hashes with a time to live. The cases also run on Redis 8 and Valkey 9 (`make differential`)."""
 
 import gc
-import tracemalloc
 from random import Random
 from typing import Any
 
@@ -29,6 +28,7 @@ from tests.redis_machine.casework import (
     words,
 )
 from tests.redis_machine.test_new_options import executed
+from tests.support.allocations import traced_memory
 
 FAR = 4_000_000_000
 """A Unix time in the year 2096."""
@@ -329,18 +329,16 @@ def test_passing_over_expired_fields_is_work(overdue: Client) -> None:
 def memory_after(*lines: str) -> int:
     """Return the memory of a machine that has got each line for 5,000 names. Each word is an object of its own."""
     client = MachineClient()
+    MachineClient().machine.handle_write(context(1), [words(line.format("k")) for line in lines])  # may import modules
     gc.collect()
     while lazy_free.free_some():
         pass
     gc.collect()  # earlier machines have filled the free lists, whose objects would not be traced
-    tracemalloc.start()
-    try:
+    with traced_memory() as traced:
         for index, line in enumerate(lines, 1):
             client.machine.handle_write(context(index), [words(line.format(f"key:{n:012}")) for n in range(5000)])
         gc.collect()  # also empties the lists of free objects
-        return tracemalloc.get_traced_memory()[0]
-    finally:
-        tracemalloc.stop()
+        return traced()[0]
 
 
 @pytest.mark.long

@@ -1,6 +1,5 @@
 """HyperLogLogs: the cases below are run on the machine here, and on a real redis-server by test_against_redis.py."""
 
-import tracemalloc
 from collections.abc import Iterable
 
 import pytest
@@ -11,6 +10,7 @@ from raftkv.commands.replies import OK, Error
 from raftkv.redis.math import hll
 from tests.redis_machine.casework import Case, MachineClient, cases, run_on_machine
 from tests.redis_machine.differences import PFADD_ELEMENTS_MAX
+from tests.support.allocations import traced_memory
 
 NOT_ONE = Error("WRONGTYPE Key is not a valid HyperLogLog string value.")
 CORRUPT = Error("INVALIDOBJ Corrupted HLL object detected")
@@ -114,13 +114,12 @@ def test_a_malformed_value_with_too_many_registers_takes_no_memory() -> None:
     client = MachineClient()
     client.call(b"SET", b"h", b"HYLL\x01" + bytes(10) + b"\x80" + b"\x7f\xff" * 60_000)
     client.call(b"SET", b"short", b"HYLL\x01" + bytes(10) + b"\x80" + b"\x7f\xff" * 16_000)
-    tracemalloc.start()
-    for name in (b"h", b"short"):
-        for line in ([b"PFMERGE", b"d", name], [b"PFCOUNT", name], [b"PFCOUNT", name, name]):
-            assert client.call(*line) == CORRUPT
-    assert client.call(b"PFADD", b"h", b"a") == CORRUPT
-    assert tracemalloc.get_traced_memory()[1] < 1_000_000
-    tracemalloc.stop()
+    with traced_memory() as traced:
+        for name in (b"h", b"short"):
+            for line in ([b"PFMERGE", b"d", name], [b"PFCOUNT", name], [b"PFCOUNT", name, name]):
+                assert client.call(*line) == CORRUPT
+        assert client.call(b"PFADD", b"h", b"a") == CORRUPT
+        assert traced()[1] < 1_000_000
 
 
 def test_only_a_long_pfadd_notices_bytes_behind_the_registers() -> None:

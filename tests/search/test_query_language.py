@@ -2,7 +2,6 @@
 
 import struct
 import sys
-import tracemalloc
 from random import Random
 
 import pytest
@@ -18,6 +17,7 @@ from raftkv.extensions.search.model import (
     VectorOptions,
 )
 from tests.search.driver import Driver
+from tests.support.allocations import traced_memory
 
 FIELDS = (
     Field(b"t", b"t", "TEXT", index_empty=True),
@@ -144,13 +144,10 @@ def test_refusals(query):
 @pytest.mark.long
 @pytest.mark.parametrize("query", PAST_LIMITS, ids=short)
 def test_a_query_past_a_limit_is_refused_with_little_memory(query):
-    tracemalloc.start()
-    try:
+    with traced_memory() as traced:
         with pytest.raises(Refused, match=f"limit of {PAST_LIMITS[query]}"):
             filled().found(query, parameters=PARAMETERS)
-        assert tracemalloc.get_traced_memory()[1] < 16 << 20
-    finally:
-        tracemalloc.stop()
+        assert traced()[1] < 16 << 20
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,6 @@ import os
 import subprocess
 import sys
 import threading
-import tracemalloc
 from collections.abc import Sequence
 from pathlib import Path
 from queue import SimpleQueue
@@ -18,6 +17,7 @@ from raftkv.storage.files import Buffer, Files
 from raftkv.storage.interface import Write
 from raftkv.storage.log_format import EntryIndex, EntryLocation
 from tests.storage.disks import entry, one, open_wal, reopened, segments
+from tests.support.allocations import traced_memory
 
 
 def test_a_second_store_of_this_process_is_refused(tmp_path: Path) -> None:
@@ -123,12 +123,9 @@ def test_opening_holds_one_segment_in_memory(tmp_path: Path) -> None:
         wal.append([one(index, data=b"x" * (size // 20))])
     wal.close()
     assert len(segments(tmp_path)) == 2
-    tracemalloc.start()
-    try:
+    with traced_memory() as traced:
         open_wal(tmp_path, segment_bytes=size).close()
-        _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
+        _, peak = traced()
     assert size < peak < 2 * size
 
 

@@ -4,7 +4,6 @@ are chopped does not matter.
 """
 
 import struct
-import tracemalloc
 from collections.abc import Iterable
 
 import msgspec
@@ -16,6 +15,7 @@ from raftkv.errors import ProtocolError
 from raftkv.raft import messages as raft
 from raftkv.wire import peer
 from raftkv.wire.peer import FrameParser, PeerMessage, encode_frame
+from tests.support.allocations import traced_memory
 from tests.support.frames import frame, frame_header
 
 KIB = 1024
@@ -170,11 +170,10 @@ def test_a_large_frame_in_pieces_is_held_once() -> None:
     data = encode_frame(message)
     pieces = chop(data, 64 * KIB)
     parser = FrameParser()
-    tracemalloc.start()
-    for piece in pieces[:-1]:
-        assert parser.feed(piece) == []
-    _, peak_bytes = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
+    with traced_memory() as traced:
+        for piece in pieces[:-1]:
+            assert parser.feed(piece) == []
+        _, peak_bytes = traced()
     assert peak_bytes < 2 * len(data)
     assert parser.feed(pieces[-1] + data[:10]) == [message]
     assert parser.buffered_bytes == 10
@@ -183,28 +182,26 @@ def test_a_large_frame_in_pieces_is_held_once() -> None:
 def test_a_promise_reserves_no_memory() -> None:
     declared = frame_header(60_000_000, 0) + b"x"
     huge_list = frame(b"\x93\x13\x01\xdd\xff\xff\xff\xff")
-    tracemalloc.start()
-    FrameParser().feed(declared)
-    with pytest.raises(ProtocolError):
-        FrameParser().feed(huge_list)
-    _, peak_bytes = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
+    with traced_memory() as traced:
+        FrameParser().feed(declared)
+        with pytest.raises(ProtocolError):
+            FrameParser().feed(huge_list)
+        _, peak_bytes = traced()
     assert peak_bytes < 20 * KIB
 
 
 def test_bytes_are_bytes_and_do_not_keep_the_receive_buffer_alive() -> None:
     parser = FrameParser()
     small, large = peer.ForwardReply(1, [b"v" * 50]), encode_frame(peer.ForwardReply(2, [b"x" * 50_000]))
-    tracemalloc.start()
-    before, _ = tracemalloc.get_traced_memory()
-    kept = []
-    for _ in range(100):
-        message = parser.feed(encode_frame(small) + large)[0]
-        assert isinstance(message, peer.ForwardReply)
-        assert type(message.replies[0]) is bytes
-        kept.append(message.replies[0])
-    after, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
+    with traced_memory() as traced:
+        before, _ = traced()
+        kept = []
+        for _ in range(100):
+            message = parser.feed(encode_frame(small) + large)[0]
+            assert isinstance(message, peer.ForwardReply)
+            assert type(message.replies[0]) is bytes
+            kept.append(message.replies[0])
+        after, _ = traced()
     assert after - before < 200 * KIB
 
 

@@ -3,7 +3,6 @@ what is held stays within what was fed (plus a fixed cost per argument), command
 before it is raised, and neither the way the bytes are chopped nor the way commands are asked for matters.
 """
 
-import tracemalloc
 from collections.abc import Iterable
 from itertools import chain
 
@@ -14,6 +13,7 @@ from hypothesis import strategies as st
 from raftkv.errors import ProtocolError
 from raftkv.wire.limits import ARG_BYTES
 from raftkv.wire.resp_parse import RequestParser, TooLarge, whole_commands
+from tests.support.allocations import traced_memory
 from tests.wire.conftest import Exchange
 
 Outcome = tuple[list[list[bytes]], str | None]
@@ -248,24 +248,22 @@ def test_an_incomplete_command_is_not_pending_but_counted() -> None:
 
 @pytest.mark.parametrize("prefix", [b"*1048576\r\n", b"*2\r\n$536870912\r\n", b"*1\r\n*4000000000\r\n~4000000000\r\n"])
 def test_a_promise_reserves_no_memory(prefix: bytes) -> None:
-    tracemalloc.start()
-    run(RequestParser(), [prefix])
-    _, peak_bytes = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
+    with traced_memory() as traced:
+        run(RequestParser(), [prefix])
+        _, peak_bytes = traced()
     assert peak_bytes < 20 * KIB
 
 
 def test_arguments_do_not_keep_the_receive_buffer_alive() -> None:
     data = command(b"SET", b"k", b"v" * 50)
     parser = RequestParser()
-    tracemalloc.start()
-    before, _ = tracemalloc.get_traced_memory()
-    kept = []
-    for n in range(100):
-        parser.feed(data + b"SET %d " % n + b"x" * 20_000 + b"\n")
-        kept.append(parser.parse(10)[0])
-    after, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
+    with traced_memory() as traced:
+        before, _ = traced()
+        kept = []
+        for n in range(100):
+            parser.feed(data + b"SET %d " % n + b"x" * 20_000 + b"\n")
+            kept.append(parser.parse(10)[0])
+        after, _ = traced()
     assert after - before < 200 * KIB
 
 
