@@ -85,7 +85,11 @@ def test_no_lock_is_granted_early(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("archive", "outage"), [("directory", []), ("s3", ["s3-outage"])], ids=["directory", "s3"])
+@pytest.mark.parametrize(
+    ("archive", "outage"),
+    [("directory", []), pytest.param("s3", ["s3-outage"], marks=pytest.mark.deep)],
+    ids=["directory", "s3"],
+)
 def test_each_restore_equals_the_model(tmp_path, archive, outage):
     faults = ["kill-archiver", *outage, "failover"]
     assert run(tmp_path, [Journal()], Topology(archive=archive), faults, requests=1000)["restores checked"] == 5

@@ -20,6 +20,7 @@ from tests.support import limit_cases
 from tests.support.cases import CASES
 from tests.support.limits import use_tables_above
 from tests.support.moving import Moving
+from tests.support.tiers import deep
 from tests.support.undos import OVERFLOW, state_of
 
 STORING = "redis.call('RPUSH', KEYS[1], cmsgpack.pack(math.random(1e6), redis.pcall(unpack(ARGV))))"
@@ -118,7 +119,7 @@ def outcomes(monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("shards", [1, 2])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, deep(1), deep(2)])
 def test_members_agree(make_cluster, monkeypatch, any_machine_version, outcomes, seed, shards):
     chance = Random(seed)
     limit_cases.lower_limits(monkeypatch)

@@ -9,6 +9,7 @@ from raftkv.testing.conformance import ConformanceFailed, check
 from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.support.forked import run_raftkv
 from tests.support.machine_forms import VALID, WRONG, NoSlices, RestoreAdds, RestoreReturnsState, WriteGenerator
+from tests.support.tiers import deep
 
 each_wrong_form = pytest.mark.parametrize("form", WRONG, ids=lambda form: form.machine.__name__)
 
@@ -66,7 +67,7 @@ def test_a_restore_that_adds_to_the_old_state_fails_the_check(seed):
 
 @pytest.mark.long
 @pytest.mark.processes
-@pytest.mark.parametrize("jobs", [[], [b"%d" % number for number in range(100, 140)]], ids=["empty", "with jobs"])
+@pytest.mark.parametrize("jobs", [deep([]), [b"%d" % number for number in range(100, 140)]], ids=["empty", "with jobs"])
 @pytest.mark.parametrize("machine", VALID)
 def test_a_valid_form_survives_its_whole_life(machine, jobs, tmp_path):
     flags, backup = (*flags_of(machine), "--storage-log-cache-bytes-max", "0"), tmp_path / "backup"

@@ -11,6 +11,7 @@ from tests.integration.cluster import Cluster, ReplyError, wait_until
 from tests.integration.groups import GroupedCluster
 from tests.support.forked import run_raftkv
 from tests.support.releases import LAST_RELEASE, RELEASES, restart_all_with, use_release
+from tests.support.tiers import deep
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -43,8 +44,8 @@ def test_the_minimum_level_is_that_of_the_last_release():
     assert RELEASES[LAST_RELEASE][1:3] == (MINIMUM_BASE_VERSION, MINIMUM_FORMAT)
 
 
-@pytest.mark.parametrize("release", ["0.16.0", "0.4.0"])
-@pytest.mark.parametrize("new_id", [1, pytest.param(3, marks=pytest.mark.deep)])
+@pytest.mark.parametrize("release", ["0.16.0", deep("0.4.0")])
+@pytest.mark.parametrize("new_id", [1, deep(3)])
 def test_a_new_member_is_refused_and_the_old_ones_serve(tmp_path, release, new_id):
     with with_release(Cluster(tmp_path, 3), release) as cluster:
         call(cluster.wait_leader(), "INCR writes")

@@ -9,6 +9,7 @@ from tests.faults.topology import check_out
 from tests.integration.cluster import Cluster, Member, ReplyError, free_ports, wait_until
 from tests.support.forked import run_raftkv
 from tests.support.releases import LAST_RELEASE, restart_all_with, use_release
+from tests.support.tiers import deep
 
 pytestmark = pytest.mark.processes
 long = pytest.mark.long
@@ -137,7 +138,7 @@ def test_rotations_during_a_held_upgrade_and_its_rollback(tmp_path):
 
 
 @long
-@pytest.mark.parametrize("given", ["second", "first", ""], ids=["new", "earlier", "none"])
+@pytest.mark.parametrize("given", ["second", deep("first"), deep("")], ids=["new", "earlier", "none"])
 def test_a_restored_cluster_takes_the_given_password(tmp_path, given):
     file = tmp_path / "backup.raftkv"
     with with_password(Cluster(tmp_path / "old", 1), "first") as old:
@@ -211,7 +212,7 @@ def test_a_reload_applies_the_users_file_and_a_wrong_one_is_refused(tmp_path, sh
 
 
 @long
-@pytest.mark.parametrize("way", ["fixed ID", "automatic ID", "command", "second shard"])
+@pytest.mark.parametrize("way", ["fixed ID", deep("automatic ID"), deep("command"), "second shard"])
 def test_a_new_member_with_a_new_password_exits_without_a_vote(tmp_path, way):
     with with_password(Cluster(tmp_path, 1), "first") as cluster:
         [founder] = cluster

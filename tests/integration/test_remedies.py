@@ -10,6 +10,7 @@ from tests.integration.cluster import ReplyError, wait_until
 from tests.integration.deployment import Deployment
 from tests.support.archives import wait_archived
 from tests.support.code_as_text import COUNTER, DOUBLED, LOW_LEVEL_COUNTER, edited, migrating
+from tests.support.tiers import deep
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
@@ -20,10 +21,6 @@ NEW_VERSION_OR_CLEAN_STOP = "put the change under a new version, or stop all mem
 
 Reexecuting = partial(Deployment, held_from="0.17.0")
 """Each member executes the writes of a `Machine`, as it does those of an extension."""
-
-
-def deep(*values):
-    return pytest.param(*values, marks=pytest.mark.deep)
 
 
 def with_method(decorator, body):

@@ -26,6 +26,7 @@ from tests.support.forked import run_raftkv
 from tests.support.forwarded import ForwardedCluster, dropping_advertised
 from tests.support.redis_server import start_redis_server
 from tests.support.releases import LAST_RELEASE
+from tests.support.tiers import deep
 
 pytestmark = pytest.mark.processes
 
@@ -120,10 +121,6 @@ def fill(cluster, name):
         for database in 0, 1:
             client("SELECT", database)
             client("MSET", "whose", name, f"only-{name}", 1)
-
-
-def deep(*values):
-    return pytest.param(*values, marks=pytest.mark.deep)
 
 
 @pytest.mark.long

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.other_system import variables_for
+from tests.support.tiers import deep
 
 pytestmark = [pytest.mark.processes, pytest.mark.redis, pytest.mark.long]
 
@@ -55,7 +56,7 @@ def run_as_on_macos(*arguments):
     )
 
 
-@pytest.mark.parametrize("suite", SUITES)
+@pytest.mark.parametrize("suite", [name if name == "connections" else deep(name) for name in SUITES])
 def test_other_tests_pass(suite, tmp_path):
     tests = [f"tests/{name}" for name in SUITES[suite]]
     done = run_as_on_macos("-m", "pytest", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", *tests)

@@ -13,11 +13,12 @@ from raftkv.runtime.given_settings import PAST_PASSWORDS
 from raftkv.runtime.security import passwords, users_versions
 from raftkv.storage.files import Files
 from tests.support.given_site import CANDIDATES, Site
+from tests.support.tiers import deep
 
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture(params=[1, 2], ids=["one shard", "two shards"])
+@pytest.fixture(params=[1, deep(2)], ids=["one shard", "two shards"])
 def site(request, make_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(passwords, "COST", 10)
     return Site(make_cluster(voters=3), tmp_path, request.param)

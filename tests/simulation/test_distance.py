@@ -22,6 +22,7 @@ from tests.simulation.test_directed import ask, wait
 from tests.simulator.history import Operation, Outcome
 from tests.simulator.scenario import Scenario, draw_scenario
 from tests.simulator.simulation import Simulation
+from tests.support.tiers import deep
 
 pytestmark = pytest.mark.long
 
@@ -171,7 +172,7 @@ def test_without_answers_the_reads_in_flight_stay_limited(at: int, monkeypatch: 
 
 
 @pytest.mark.parametrize("at", [LEADER, FOLLOWER])
-@pytest.mark.parametrize("draw", [draw_scenario, mutants.across_zones])
+@pytest.mark.parametrize("draw", [deep(draw_scenario), mutants.across_zones])
 def test_random_runs_pipeline_reads_between_near_members(
     draw: mutants.Kind, at: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,15 +11,22 @@ from raftkv.replica.settings import GroupSettings
 from tests.simulator.member import Observer
 from tests.simulator.scenario import AUTO_SEEDS_FROM, Scenario, draw_scenario
 from tests.simulator.simulation import Simulation, run
+from tests.support.tiers import deep
 
-DEEP = pytest.mark.deep
 WINDOW_MS = 2000
 BY_THE_CLOCK = {"Health", "empty GroupOutcome"}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("groups", "seed"), [*product([2], range(1, 17)), *product([4], range(1, 9)), pytest.param(16, 1, marks=DEEP)]
+    ("groups", "seed"),
+    [
+        *product([2], range(1, 9)),
+        *product([4], range(1, 3)),
+        *(deep(2, seed) for seed in range(9, 17)),
+        *(deep(4, seed) for seed in range(3, 9)),
+        deep(16, 1),
+    ],
 )
 def test_seed(groups: int, seed: int) -> None:
     assert run(seed, groups).operations["ok"] > 0
@@ -87,7 +94,7 @@ def count_messages(groups: int) -> tuple[float, float]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("groups", [4, pytest.param(16, marks=DEEP), pytest.param(64, marks=DEEP)])
+@pytest.mark.parametrize("groups", [4, deep(16), deep(64)])
 def test_an_entry_costs_the_same_messages_with_more_groups(groups: int) -> None:
     (one, _), (several, idle) = count_messages(1), count_messages(groups)
     print(f"{several:.2f} messages for each entry ({one:.2f} with one group), {idle:.0f} for each member and second")

@@ -17,6 +17,7 @@ from tests.integration.cluster import Client, ReplyError
 from tests.support.containers import peak_bytes
 from tests.support.forked import run_raftkv
 from tests.support.raftkv_server import ServerProcess
+from tests.support.tiers import deep
 from tests.support.waiting import TIMEOUT_S, wait_until
 
 
@@ -126,7 +127,7 @@ def test_a_reload_and_config_set_give_the_same_limit(volume):
 @pytest.mark.processes
 @pytest.mark.parametrize(
     ("memory_mib", "maxmemory", "writes", "peak_mib_max", "keys_min"),
-    [(256, "200mb", 4000, 250, 1000), (128, "64mb", 1500, 125, 100)],
+    [deep(256, "200mb", 4000, 250, 1000), (128, "64mb", 1500, 125, 100)],
 )
 def test_a_cache_with_the_usual_flags_stays_within_its_container(
     volume, memory_mib, maxmemory, writes, peak_mib_max, keys_min

@@ -8,6 +8,7 @@ from raftkv.import_export.direct import BATCH_KEYS_MAX
 from tests.cli.redis_server.data.faulty import HAS_STRUCK
 from tests.import_export.files import key, rdb
 from tests.redis_machine.rdb.made import length, payload, string, strings
+from tests.support.tiers import deep
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -47,7 +48,7 @@ def test_a_quota_that_stops_the_last_entry_is_named_as_the_cause(volume, dump):
     assert (volume.names(), volume.redis_files()) == (["dump.rdb"], {"dump.rdb": dump})
 
 
-@pytest.mark.parametrize("is_pure", [False, True])
+@pytest.mark.parametrize("is_pure", [False, deep(True)])
 def test_the_keys_count_for_maxmemory(volume, is_pure):
     content = rdb(10, *(key(b"%d" % number, payload(1, strings(b"x" * 20_000))) for number in range(6000)))
     (volume / "dump.rdb").write_bytes(content)

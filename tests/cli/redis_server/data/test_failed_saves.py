@@ -9,6 +9,7 @@ from tests.cli.redis_server.data.volume import LAST_GOOD, dump_of
 from tests.faults.topology import check_out
 from tests.support.forked import run_raftkv
 from tests.support.releases import LAST_RELEASE
+from tests.support.tiers import deep
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -125,7 +126,7 @@ def test_a_new_dump_follows_without_changes(volume, lacks):
     assert volume.names() == ["dump.rdb", "member"]
 
 
-@pytest.mark.parametrize("end", ["stop", "kill"])
+@pytest.mark.parametrize("end", [deep("stop"), "kill"])
 def test_a_held_upgrade_can_be_rolled_back_after_a_failed_save(volume, lacks, end):
     old = check_out(LAST_RELEASE)
     volume.released_server(old).ready().stop()

@@ -11,6 +11,7 @@ from raftkv.machine.eviction import KEPT_FREE
 from raftkv.redis.engine.key_use import LastUses, UseCounts, table_bytes
 from raftkv.settings import MIB
 from tests.cli.redis_server.data.volume import Volume
+from tests.support.tiers import deep
 
 SHAPES = {
     "strings with TTLs": "for n = 1, 100000 do redis.call('SET', n, string.rep('x', 300), 'EX', 99999) end",
@@ -37,9 +38,9 @@ def memory_of(server):
     ("shape", "policy", "env"),
     [
         ("strings with TTLs", "volatile-lru", {}),
-        ("strings with TTLs", "allkeys-lru", {}),
-        ("strings with TTLs", "noeviction", {"RAFTKV_PURE": "1"}),
-        ("small keys", "allkeys-lru", {}),
+        deep("strings with TTLs", "allkeys-lru", {}),
+        deep("strings with TTLs", "noeviction", {"RAFTKV_PURE": "1"}),
+        deep("small keys", "allkeys-lru", {}),
         ("a large hash", "noeviction", {}),
     ],
 )
