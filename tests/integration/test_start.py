@@ -64,7 +64,7 @@ def lone(tmp_path: Path, *argv: str) -> Cluster:
             {},
             "set peer.secret_file to the same secret on all members (raftkv secret",
         ),
-        (["--members", "1=10.0.0.1:8001"], {}, "or peer.trust_network = true where only members can reach"),
+        (["--members", "1=10.0.0.1:{peer_port}"], {}, "or peer.trust_network = true where only members can reach"),
         (["--peer-secret-file", "/no/such/file"], {}, "No such file or directory; raftkv secret FILE makes a secret"),
         (["--machine-class", "no.such:Thing"], {}, "machine.class"),
         ([], {"RAFTKV_CLIENT_PROT": "7001"}, "RAFTKV_CLIENT_PROT"),
@@ -73,7 +73,10 @@ def lone(tmp_path: Path, *argv: str) -> Cluster:
     ids=lambda value: str(value)[:40],
 )
 def test_wrong_settings(tmp_path: Path, argv: list[str], variables: dict[str, str], said: str) -> None:
-    code, output = serve("--data", str(tmp_path / "data"), *argv, variables=variables)
+    port, peer_port = free_ports(2)  # some settings are checked only after the ports are bound
+    own_ports = {"RAFTKV_CLIENT_PORT": str(port), "RAFTKV_PEER_PORT": str(peer_port)}
+    argv = [word.format(peer_port=peer_port) for word in argv]
+    code, output = serve("--data", str(tmp_path / "data"), *argv, variables=own_ports | variables)
     assert code == 2, output
     assert said in output
     assert "Traceback" not in output
