@@ -8,6 +8,7 @@ import contextlib
 import socket
 import threading
 import zlib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -101,8 +102,20 @@ def test_depose_the_leader_and_use_up_the_terms_with_three_forged_votes(cluster:
     assert picture(cluster) == before
 
 
-def test_a_thousand_times_every_message_type(cluster: Cluster) -> None:
+@pytest.fixture
+def new_cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """The log's limit counts minutes from the start. In the shared cluster, a new minute could begin during a test."""
+    with Cluster(tmp_path) as cluster:
+        cluster.wait_linked()
+        with cluster.wait_leader().client() as client:
+            client("SET", "a", 1)
+        cluster.wait_equal()
+        yield cluster
+
+
+def test_a_thousand_times_every_message_type(new_cluster: Cluster) -> None:
     """The only answer is a challenge, which looks the same for everybody. The log gets only a few lines."""
+    cluster = new_cluster
     before = picture(cluster)
     lines = {member.id: len(member.log_text().splitlines()) for member in cluster}
     tags = [*range(1, 11), *range(16, 27), 99]
