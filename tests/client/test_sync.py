@@ -124,7 +124,7 @@ def test_a_call_works_after_an_exception_at_any_place_of_the_last_one(member, mo
                 replies.append(client.call("GET", "next"))
 
     thread = threading.Thread(target=work, daemon=True)
-    gc.disable()  # the exception must not hit the finalizers of other tests' objects
+    gc.disable()  # the exception must not hit a finalizer
     thread.start()
     thread.join(TIMEOUT_S)
     gc.enable()

@@ -45,7 +45,7 @@ def lines_executed(client, command: str) -> int:
 
     client.ask(command)
     previous = sys.gettrace()
-    gc.disable()  # finalizers of other tests would count
+    gc.disable()  # finalizers would count
     sys.settrace(trace)
     try:
         client.ask(command)

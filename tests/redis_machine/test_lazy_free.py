@@ -8,8 +8,6 @@ from raftkv.redis.engine import lazy_free
 from tests.redis_machine.casework import MachineClient
 from tests.support.limits import use_tables_above
 
-pytestmark = pytest.mark.usefixtures("no_garbage_of_other_tests")
-
 MEMBERS, ROUNDS = 10_000, 20
 NAMES = [b"%d:" % number for number in range(MEMBERS)]
 PAIRS = [word for name in NAMES for word in (b"1", name)]

@@ -62,7 +62,7 @@ def lines_run(function: Callable[..., Any], lines_max: int) -> tuple[Any, int]:
 
     before = sys.gettrace()
     was_enabled = gc.isenabled()
-    gc.disable()  # otherwise it may run the finalizers of earlier tests now, and their lines would count
+    gc.disable()  # the lines of finalizers would count
     sys.settrace(trace)
     try:
         return function(), lines
@@ -568,7 +568,6 @@ def test_the_bytes_of_an_element_of_a_hyperloglog_count_as_work() -> None:
 # Many keys that expire
 
 
-@pytest.mark.usefixtures("no_garbage_of_other_tests")
 def test_to_remove_a_deadline_is_never_much_work() -> None:
     client = MachineClient()
     for number in range(5000):

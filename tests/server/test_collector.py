@@ -78,7 +78,7 @@ def with_lists(count: int) -> MachineClient:
 
 def test_a_start_visits_nothing_and_sets_the_threshold_of_a_running_member() -> None:
     gc.collect(0)
-    gc.set_threshold(700)  # Python's default, which conftest.py has raised
+    gc.set_threshold(700)  # Python's default, which tests/support/garbage.py has raised
     defer_garbage_collection()
     before = gc.get_stats()
     imported = [[] for _ in range(20_000)]

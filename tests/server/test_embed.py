@@ -503,7 +503,7 @@ async def test_the_process_is_left_as_it_is(opened: Callable[..., Any]) -> None:
             logging.getLogger("raftkv").level,
         )
 
-    gc.unfreeze()  # objects that tests/conftest.py has frozen may end meanwhile, and would change the count
+    gc.unfreeze()  # frozen objects may end meanwhile, and would change the count
     before = state()
     async with opened():
         assert state() == before

@@ -27,7 +27,7 @@ async def cycles_left_by(failing_call, error_type):
         return False
 
     assert await fails()  # the first call may import modules
-    exempt = gc.get_objects()  # what other tests have left must not become garbage meanwhile
+    exempt = gc.get_objects()  # older objects must not become garbage meanwhile
     gc.disable()
     try:
         for _ in range(5):  # a worker thread may still refer to the last one
@@ -43,7 +43,7 @@ def no_lasting_cycles(cluster):
     """Fail if a member of this `Cluster` leaks. The oldest generation stands for the frozen objects: the survivors of
     each turn enter it, and it is not collected until the end."""
     turn, restart = cluster.turn, cluster.restart
-    exempt = gc.get_objects()  # what other tests have left must not become garbage meanwhile
+    exempt = gc.get_objects()  # older objects must not become garbage meanwhile
 
     def turn_and_collect(*arguments, **options):
         turn(*arguments, **options)
