@@ -28,5 +28,6 @@ def pytest_runtest_protocol():
     try:
         return (yield)
     finally:
-        gc.collect()
+        while gc.collect():  # what a struct with gc=False refers to is only found once the struct is freed
+            pass
         gc.freeze()
