@@ -32,7 +32,7 @@ DEFERRED_BYTES_MAX: Final = 16 * 1024
 """Backpressure cannot hold up a deferred message. So a pipeline ends when its messages have this size."""
 
 
-class DeferredMessages(msgspec.Struct, gc=False):
+class DeferredMessages(msgspec.Struct):
     """A slot among a pipeline's replies. It stands for one PUBLISH, or follows the slot of its transaction's EXEC."""
 
     client: ClientState

@@ -210,7 +210,7 @@ def outcome_unknown(argv: list[bytes], error: Error) -> Error:
 # ---- EXEC
 
 
-class _ExecWatches(msgspec.Struct, gc=False):
+class _ExecWatches(msgspec.Struct):
     """The watches of an EXEC. kind: that of its request. are_kept: whether it leaves their release to this member."""
 
     client: ClientState

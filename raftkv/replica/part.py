@@ -197,7 +197,7 @@ class Tick(NamedTuple):
     leaderless_ms: int
 
 
-class Applied(msgspec.Struct, gc=False):
+class Applied(msgspec.Struct):
     """An entry that has just been applied.
 
     requests: those of its requests that are answered here. A part that answers them itself empties this list.

@@ -189,7 +189,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     carries: Sequence[Request] = ()
 
 
-class Request(msgspec.Struct, gc=False, eq=False):
+class Request(msgspec.Struct, eq=False):
     """Commands that go through the group together.
 
     kind: WRITE, READ or ADMIN. There may be reads among writes. They then go through the log, and keep their place.

@@ -22,6 +22,7 @@ import trio
 
 import raftkv
 from raftkv.cli.main import defer_garbage_collection
+from raftkv.commands.replies import Push
 from raftkv.net.event_loop import EventLoop
 from raftkv.net.threads import in_thread
 from raftkv.net.tls import TlsSocket
@@ -132,9 +133,11 @@ def test_survivors_are_frozen_and_garbage_is_not(monkeypatch: pytest.MonkeyPatch
 def test_the_cycles_of_an_incarnation_end_before_the_next_one() -> None:
     collecting = Collector(freezes=True)
     machine = collecting.begin(RedisMachine())
+    holder = Cycle()
+    holder.untracked = Push([machine])
     freeze()
     old = weakref.ref(machine)
-    del machine
+    del machine, holder
     collecting.begin(RedisMachine())
     assert old() is None
 

@@ -36,7 +36,7 @@ def do_nothing() -> None:
     pass
 
 
-class MessageRange(msgspec.Struct, gc=False):
+class MessageRange(msgspec.Struct):
     """Consecutive messages of one stream.
 
     position: that of the last one.
