@@ -9,7 +9,7 @@ object is still freed with its last reference, but a frozen cycle is never freed
 
 `tests/server/test_collector.py` and the random tests of clients (`tests/support/cycles.py`) check this. Cycles that end
 within a turn, such as the tables of a script, are collected as usual. The cycles of an incarnation are collected before
-the next one begins. So a struct that refers to a client or to a part of the member must not have `gc=False`: the
+the next one begins. A struct that refers to a client or to a part of the member must not have `gc=False`, because the
 collector cannot see a cycle through it.
 
 Nothing is frozen for a user's state machine, because its state may have cycles.
@@ -53,7 +53,7 @@ class Collector:
         if self._freezes:
             if self._has_served:
                 gc.unfreeze()
-                while gc.collect():  # what a struct with `gc=False` refers to is only found once the struct is freed
+                while gc.collect():  # freeing a struct with `gc=False` can leave more garbage
                     pass
                 gc.freeze()
             self._has_served = True

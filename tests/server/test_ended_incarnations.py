@@ -15,6 +15,7 @@ from raftkv.frontend.frontend import Frontend
 from raftkv.redis.machine import RedisMachine
 from raftkv.server.collector import Collector
 from tests.integration.cluster import Client
+from tests.server.test_collector import own_collector  # noqa: F401
 from tests.support.embedding import FAST
 from tests.support.waiting import let_run_until, wait_until
 
@@ -76,21 +77,14 @@ def test_after_a_stop(tmp_path):
     assert machines.made[0]() is None
 
 
-@pytest.fixture
-def collector():
-    thresholds = gc.get_threshold()
-    yield Collector(freezes=True)
-    gc.set_threshold(*thresholds)
-
-
 @pytest.mark.parametrize("failure", [ValueError, ReplayNeeded])
-async def test_before_the_next_one_loads_its_data(tmp_path, monkeypatch, caplog, collector, failure):
+async def test_before_the_next_one_loads_its_data(tmp_path, monkeypatch, caplog, failure):
     def fail(_frontend):
         monkeypatch.undo()
         raise failure
 
     caplog.set_level(logging.CRITICAL, "raftkv")  # pytest would keep the traceback
-    machines = Machines(collector.begin)
+    machines = Machines(Collector(freezes=True).begin)
     async with with_waiting_clients(machines, tmp_path):
         monkeypatch.setattr(Frontend, "on_tick", fail)
         await let_run_until("it restarts", lambda: len(machines.made) == 2)

@@ -28,6 +28,6 @@ def pytest_runtest_protocol():
     try:
         return (yield)
     finally:
-        while gc.collect():  # what a struct with gc=False refers to is only found once the struct is freed
+        while gc.collect():  # freeing a struct with `gc=False` can leave more garbage
             pass
         gc.freeze()
